@@ -72,7 +72,7 @@ fn a_cluster_grows_although_each_step_is_interrupted() {
     laptop.says("wharf cluster status; wharf get nodes", 0, &["1, all reachable", "debian-2"]);
     assert!(laptop.complete("wharf host add root@10.77.0.13") >= 5);
 
-    let token = laptop.ok("wharf cluster token create --role server");
+    let token = laptop.ok("wharf cluster token create --role server 2>/dev/null");
     let install =
         format!(r#"echo '{{"Install": {{"program": "{}"}}}}' | wharf host step"#, tests::program().display());
     let join = format!("wharf join --with-agent --token {} 10.77.0.11:7400", token.trim());

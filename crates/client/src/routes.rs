@@ -4,7 +4,10 @@ mod notes;
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use model::{Listeners, Name, ProxySettings, Route, ServiceKey, Timestamp, Tls};
+use model::{
+    Listeners, Name, ProxySettings, Route, ServiceKey, Timestamp, Tls,
+    route_rule::{Rule, Text},
+};
 use proto::v1;
 
 pub use self::notes::*;
@@ -40,6 +43,10 @@ pub struct RouteView {
     pub pending_nodes: Vec<String>,
     /// The reason why the route does not work as declared, apart from its certificate.
     pub problem: Option<String>,
+    /// The clients that can use it, in words. `None` from older servers.
+    pub access: Option<String>,
+    /// Whether it still has guards that its spec has dropped.
+    pub has_earlier_guards: bool,
     /// The ports of the proxy without which the route cannot work.
     needed_ports: Vec<u16>,
 }
@@ -113,6 +120,8 @@ impl Routes {
                 is_in_maintenance: status.is_in_maintenance,
                 pending_nodes: status.pending_nodes,
                 problem: status.problem,
+                access: Some(status.access).filter(|text| !text.is_empty()),
+                has_earlier_guards: status.has_earlier_guards,
             })
         };
         let routes = routes.into_iter().map(view).collect::<Result<_, Error>>()?;
@@ -140,6 +149,11 @@ impl RouteView {
 /// Returns the host of a route with its path: `example.com`, `example.com/api`.
 pub fn name(route: &Route) -> String {
     format!("{}{}", route.host, route.path.trim_end_matches('/'))
+}
+
+/// Returns the rule of a route, unless that only repeats its path.
+pub fn condition(route: &Route) -> Option<&Rule> {
+    route.rule.as_ref().filter(|rule| **rule != Rule::Path(Text::Prefix(route.path.clone())))
 }
 
 /// Returns the address of a route, with the port of the proxies unless it is that of the scheme.

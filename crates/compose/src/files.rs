@@ -89,6 +89,8 @@ pub struct Request<'a> {
     pub profiles: Vec<String>,
     /// `--project-name`.
     pub project_name: Option<String>,
+    /// The name of the selected cluster in `x-wharf.contexts`. `None` ignores that setting.
+    pub context: Option<String>,
     /// The variables of the shell. `HOME` is the meaning of `~`.
     pub variables: BTreeMap<String, String>,
     pub files: &'a dyn Files,
@@ -104,6 +106,7 @@ impl<'a> Request<'a> {
             env_files: Vec::new(),
             profiles: Vec::new(),
             project_name: None,
+            context: None,
             variables: BTreeMap::new(),
             files,
         }

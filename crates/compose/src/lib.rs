@@ -17,7 +17,8 @@ mod tree;
 pub use container_names::ContainerNames;
 pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
 pub use load::{
-    FILE_NAMES, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name, split_command,
+    FILE_NAMES, LOCAL_CONTEXT, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name,
+    split_command,
 };
 pub use translate::*;
 pub use tree::{Node, Scalar, Value, Variable};

@@ -11,6 +11,7 @@
 //!
 //! Invariant: everything that is read or copied counts against one limit (see [`context`]), so that no input takes long.
 
+mod contexts;
 mod inputs;
 mod variables;
 
@@ -37,12 +38,14 @@ use std::path::PathBuf;
 
 use manifest::{Errors, Problem};
 
+pub use contexts::LOCAL_CONTEXT;
 pub use inputs::{FILE_NAMES, OVERRIDE_NAMES, default_files};
 pub use recognize::is_compose;
 pub use words::split_command;
 
 use crate::{Node, Request, Variable};
 use context::Context;
+use contexts::Choice;
 use documents::Scope;
 use inputs::Inputs;
 
@@ -55,6 +58,12 @@ pub struct Project {
     pub directory: PathBuf,
     /// The absolute paths of the Compose files, without those of `include` and `extends`.
     pub paths: Vec<PathBuf>,
+    /// The files of `--env-file`, or `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// The entry of `x-wharf.contexts` that has chosen the files.
+    pub context: Option<String>,
+    /// The reason why `x-wharf.contexts` forbids a deploy of these files to the selected cluster.
+    pub wrong_context: Option<Problem>,
     /// A map with `services`, and with `networks`, `volumes`, `configs` and `secrets` if the project has them.
     pub root: Node,
     /// A map of the services whose profiles are not active, which are not in `root`. As in Compose, their env files
@@ -70,6 +79,11 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     let mut context = Context::new(request);
     let mut inputs = Inputs::find(&mut context)?;
     let documents = inputs.read_documents(&mut context)?;
+    let wrong_context = match contexts::choose(&documents, &inputs, &mut context)? {
+        Choice::Present => None,
+        Choice::Other(other) => return Ok(Project { context: request.context.clone(), ..load(&other)? }),
+        Choice::Forbidden(problem) => Some(problem),
+    };
     let name = inputs.project_name(&documents, &mut context)?;
     inputs.variables.set_project_name(&name);
     let scope =
@@ -84,10 +98,21 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     context.check()?;
     references::check(&mut root, &inactive, &mut context);
     context.check()?;
-    let Inputs { directory, paths, variables } = inputs;
+    let Inputs { directory, paths, env_files, variables } = inputs;
     let variable = |(name, node): (String, Node)| Some(Variable { name, value: node.text()?.to_owned() });
     let variables = variables.into_entries().filter_map(variable).collect();
-    Ok(Project { name, directory, paths, root, inactive, variables, warnings: context.into_warnings() })
+    Ok(Project {
+        name,
+        directory,
+        paths,
+        env_files,
+        wrong_context,
+        context: None,
+        root,
+        inactive,
+        variables,
+        warnings: context.into_warnings(),
+    })
 }
 
 /// Returns the name of a project. Unlike [`load`], it does not need the variables and env files of the services.
@@ -95,5 +120,8 @@ pub fn project_name(request: &Request<'_>) -> Result<String, Errors> {
     let mut context = Context::new(request);
     let inputs = Inputs::find(&mut context)?;
     let documents = inputs.read_documents(&mut context)?;
-    inputs.project_name(&documents, &mut context)
+    match contexts::choose(&documents, &inputs, &mut context)? {
+        Choice::Other(request) => project_name(&request),
+        Choice::Present | Choice::Forbidden(_) => inputs.project_name(&documents, &mut context),
+    }
 }

@@ -34,6 +34,7 @@ mod value_sets;
 
 mod aliases;
 mod networks;
+mod other_proxies;
 mod ports;
 mod routes;
 mod traefik;
@@ -51,6 +52,7 @@ pub use keys::keys_manual;
 pub use lifecycle::RESTARTS_WITH;
 pub use names::{namespace_name, service_name};
 pub use storage::{Relatives, is_folder_volume};
+pub use traefik::{HASHES_SUFFIX, USERS_SUFFIX};
 pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, Translation};
 
 use crate::{Files, Node, Project};
@@ -73,6 +75,7 @@ struct Context<'a> {
     is_stack: bool,
     workloads: Workloads<'a>,
     networks: Networks<'a>,
+    traefik_files: traefik::files::Configuration<'a>,
 }
 
 /// Translates a project, or returns all errors at once. The namespace is the project's name, unless one is given.
@@ -94,6 +97,7 @@ pub fn translate(
     let namespace = namespace.cloned().unwrap_or_else(|| names::label_or_unnamed(&project.name));
     let workloads = Workloads::of(root);
     let networks = Networks::of(root, inactive, &workloads);
+    let unpruned = Field::root(&project.root, &report);
     let context = Context {
         project,
         root,
@@ -103,8 +107,14 @@ pub fn translate(
         is_stack: is_stack(project, root),
         workloads,
         networks,
+        traefik_files: traefik::files::Configuration::read(
+            unpruned,
+            Field::root(&project.inactive, &report),
+            &project.directory,
+            files,
+        ),
     };
-    let mut assembler = Assembler::new(&context, Field::root(&project.root, &report));
+    let mut assembler = Assembler::new(&context, unpruned);
     let documents = assembler.documents();
     // The parser would also report the consequences of earlier errors.
     let workloads = if report.has_errors() {
@@ -112,17 +122,21 @@ pub fn translate(
     } else {
         validation::parse(&documents, &context.namespace, &report)
     };
-    let Assembler { storage, images, sets, .. } = assembler;
+    let Assembler { storage, images, sets, traefik, .. } = assembler;
     let (data_folders, named_volumes) = storage.origins(&context);
     Ok(Translation {
         warnings: report.finish()?,
         obstacles: report.obstacles(),
+        context: project.context.clone(),
+        wrong_context: project.wrong_context.clone(),
+        files: [&project.paths[..], &project.env_files].concat(),
         name: project.name.clone(),
         names: crate::ContainerNames::new(Some(project), &context.namespace),
         directory: project.directory.clone(),
         namespace: context.namespace.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),
         builds: images.builds,
+        closed_hosts: traefik.closed_hosts().into_iter().collect(),
         data_folders,
         named_volumes,
         sources: storage.sources(&context),

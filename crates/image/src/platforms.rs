@@ -46,13 +46,17 @@ impl Store {
         Ok(all.into_iter().map(|one| one.platform).collect())
     }
 
-    /// Returns the paths that a stored image declares as volumes.
-    pub fn stored_volumes(&self, digest: &Digest) -> Option<Vec<String>> {
-        self.inner.listed(digest).map(|(_, image)| image.config.volumes.clone())
+    /// Returns the configuration of a stored image.
+    pub fn stored_config(&self, digest: &Digest) -> Option<document::ImageConfig> {
+        self.inner.listed(digest).map(|(_, image)| image.config.clone())
     }
 
-    /// Returns the paths that an image declares as volumes, without storing it.
-    pub fn fetch_volumes(&self, digest: &Digest, origin: &dyn Origin) -> Result<Vec<String>, PullError> {
+    /// Returns the configuration of an image for this host, or else those of all platforms, without storing it.
+    pub fn fetch_configs(
+        &self,
+        digest: &Digest,
+        origin: &dyn Origin,
+    ) -> Result<Vec<document::ImageConfig>, PullError> {
         let fetch = |platforms| -> Result<_, PullError> {
             let mut documents = Documents::new(&self.inner, origin)?;
             let root = documents.begin(digest)?.0;
@@ -60,7 +64,7 @@ impl Store {
         };
         let found = fetch(Platforms::Host).or_else(|error| fetch(Platforms::All).map_err(|_| error))?;
         let configs = found.into_iter().filter_map(|one| one.document.config);
-        Ok(configs.flat_map(|config| document::ImageConfig::from(config).volumes).collect())
+        Ok(configs.map(document::ImageConfig::from).collect())
     }
 
     /// Fetches the compressed layers of all platforms of an image, and unpacks those of this host.

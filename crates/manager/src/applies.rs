@@ -2,7 +2,8 @@
 //! contributes to their specs.
 
 use model::{
-    Author, FeatureLevel, ImageRef, ReplicaTemplate, ServiceDeclaration, ServiceKey, ServiceSpec, Timestamp,
+    Author, FeatureLevel, ImageRef, ReplicaTemplate, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
+    Timestamp,
 };
 use store::{Apply, State};
 
@@ -79,6 +80,8 @@ impl<C: Codec> Manager<C> {
         let state = self.proposed_state();
         let existing = state.service(&service);
         let runs = existing.and_then(|existing| state.revision(&service, existing.revision));
+        let keeps_exposure =
+            amendment.is_some() && existing.is_some_and(|service| keeps_exposure(state, service, &spec));
         // The rollout of a failed revision is paused. A newer image or value may be its repair.
         let amended = runs.filter(|runs| amendment.is_some() && running::failure(runs).is_none());
         let scope = amended.map_or(Scope::All, |runs| {
@@ -109,12 +112,14 @@ impl<C: Codec> Manager<C> {
             spec.replicas = existing.spec.replicas;
         }
         let running = runs.map(|runs| &*runs.template);
-        let missing = add_image_volumes(&service.name, &mut spec, running, &facts);
+        let mut missing = add_image_volumes(&service.name, &mut spec, running, &facts);
+        missing.extend(self.follow_image_port(&mut spec, existing.map(|service| &**service), &facts));
+        missing.dedup();
         unknown.extend(missing.into_iter().map(|image| (service.clone(), image)));
         if let Some(settings) = state.settings_of(&service.namespace) {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
-        self.adapt_to_older_agents(&mut spec, running);
+        self.adapt_to_older_agents(&mut spec, running)?;
         let (hash, release) = (self.hash(&spec.template), self.next_release());
         // The same files from another checkout are no change.
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
@@ -135,18 +140,35 @@ impl<C: Codec> Manager<C> {
             release,
             schedule_from,
             stays_stopped,
+            keeps_exposure,
             author,
             at: now,
         })
     }
 
+    /// Whether an agent has this level or a later one, but not [`FeatureLevel::COMPOSE_SEMANTICS`].
+    pub(crate) fn has_older_agents(&self, from: FeatureLevel) -> bool {
+        let mut reports = self.proposed_state().nodes().filter_map(|node| self.observed.node(node.info.id));
+        reports.any(|report| (from..FeatureLevel::COMPOSE_SEMANTICS).contains(&report.level))
+    }
+
     /// Leaves out the settings for which projects that ran on older agents would lose these nodes. A service that already
     /// has such a setting does without them.
-    fn adapt_to_older_agents(&self, spec: &mut ServiceSpec, running: Option<&ReplicaTemplate>) {
-        let reports = self.proposed_state().nodes().filter_map(|node| self.observed.node(node.info.id));
-        let mut levels = reports.map(|report| report.level);
-        if !levels.any(|level| (FeatureLevel::KEPT_FILES..FeatureLevel::COMPOSE_SEMANTICS).contains(&level)) {
-            return;
+    fn adapt_to_older_agents(
+        &self,
+        spec: &mut ServiceSpec,
+        running: Option<&ReplicaTemplate>,
+    ) -> Result<(), RequestError> {
+        if let Some(route) = spec.routes.iter().find(|route| {
+            self.has_older_agents(FeatureLevel::ROUTES) && !route.suits_older_versions(&spec.routes)
+        }) {
+            return Err(RequestError::Invalid(format!(
+                "older agents would ignore the rule of the route {}; run `wharf cluster upgrade` first",
+                route.name()
+            )));
+        }
+        if !self.has_older_agents(FeatureLevel::KEPT_FILES) {
+            return Ok(());
         }
         let had: Vec<_> = running.into_iter().flat_map(ReplicaTemplate::on_write_volumes).collect();
         spec.create_immediately(|name| !had.contains(&name));
@@ -157,6 +179,15 @@ impl<C: Codec> Manager<C> {
                 container.pre_stop.clear();
             }
         }
+        Ok(())
+    }
+}
+
+/// Whether a spec that was made from a rolled back service leaves its routes and rules as they are.
+fn keeps_exposure(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    state.kept_exposure(service).is_some() && {
+        let shown = service.spec.with_template(spec.template.clone());
+        shown.routes == spec.routes && shown.allow_from == spec.allow_from
     }
 }
 

@@ -11,6 +11,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddrV4},
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -37,6 +38,8 @@ pub(crate) struct Directory {
     changed_services: ChangeLog<ServiceKey>,
     /// The jobs that run a command for a service, with that service: [`Service::RUN_OF`].
     runs_of: BTreeMap<ServiceKey, ServiceKey>,
+    /// [`store::State::unfinished_releases`] of the services that have any.
+    unfinished: BTreeMap<ServiceKey, RangeInclusive<u64>>,
     proxies: Arc<ListedProxies>,
     /// The version in which `proxies` changed last.
     proxies_version: u64,
@@ -262,6 +265,7 @@ impl<C: Codec> Manager<C> {
             }
         }
         while let Some(key) = self.directory.dirty_services.pop_first() {
+            self.follow_releases(&key);
             self.directory.put_run_of(&key, self.state.service(&key).and_then(|service| service.run_of()));
             let listed =
                 self.state.service(&key).cloned().map(|service| Arc::new(self.listed(now, &service)));
@@ -271,6 +275,20 @@ impl<C: Codec> Manager<C> {
             }
             self.directory.put_service(key, listed);
         }
+    }
+
+    /// Marks the services as dirty whose guards begin or cease to wait for this one.
+    fn follow_releases(&mut self, key: &ServiceKey) {
+        let now = self.state.service(key).and_then(|service| self.state.unfinished_releases(service));
+        let before = self.directory.unfinished.remove(key);
+        if before != now {
+            let waits = |other: &&Arc<Service>| {
+                other.replaced_exposure.is_some() && other.key.namespace == key.namespace
+            };
+            self.directory
+                .mark_services_dirty(self.state.services().filter(waits).map(|other| other.key.clone()));
+        }
+        self.directory.unfinished.extend(now.map(|releases| (key.clone(), releases)));
     }
 
     /// Sends the directory to every session that has not received its newest version.
@@ -300,7 +318,12 @@ impl<C: Codec> Manager<C> {
     fn listed(&mut self, now: Timestamp, service: &Service) -> ListedService {
         let revision = self.state.revision(&service.key, service.revision);
         let ports = revision.map(|revision| revision.template.ports.clone()).unwrap_or_default();
-        let allow_from = self.listed_rules(service);
+        let earlier = self.state.earlier_exposures(service);
+        let differing =
+            earlier.filter(|(exposure, _)| exposure.allow_from.as_deref() != self.state.allow_from(service));
+        let allow_from = differing.fold(self.listed_rules(service), |rules, (exposure, ports)| {
+            exposure.restrict_rules(rules, &service.key.namespace, ports, &service.spec.template.ports)
+        });
         let virtual_address = match self.state.stores_virtual_addresses() {
             true => service.virtual_address,
             false => self.directory.unstored_addresses.assign(&service.key),

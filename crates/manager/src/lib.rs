@@ -25,6 +25,7 @@ mod applies;
 pub mod drain;
 mod forecast;
 mod grants;
+mod image_ports;
 mod images;
 mod instructions;
 pub mod limits;

@@ -118,6 +118,7 @@ impl<C: Codec> Manager<C> {
                 spec: old.spec.with_template((*earlier.template).clone()),
                 schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
                 stays_stopped: false,
+                keeps_exposure: earlier.exposure.is_some(),
                 ..self.template_change(at, service, (*earlier.template).clone())
             })
         });

@@ -312,6 +312,7 @@ impl<C: Codec> Manager<C> {
             author: self.author(),
             at: now,
             release: None,
+            keeps_exposure: self.proposed_state().kept_exposure(service).is_some(),
         }
     }
 

@@ -108,9 +108,14 @@ pub(crate) fn listed(state: &State, service: &Service) -> Vec<ListedRoute> {
     let running = state.replicas_of(&service.key).map(|replica| replica.revision);
     let running: BTreeSet<RevisionNumber> = running.chain([service.revision]).collect();
     let newest = BTreeSet::from([service.revision]);
-    let declared =
-        service.spec.routes.iter().map(|route| listed_route(state, service, route.clone(), &running));
-    let previews = service.spec.preview_routes().map(|route| listed_route(state, service, route, &newest));
+    let declared = state
+        .routes_in_force(service)
+        .into_iter()
+        .map(|one| listed_route(state, service, one.route, &(&running - &one.withheld)));
+    let previews = state
+        .previews_in_force(service)
+        .into_iter()
+        .map(|route| listed_route(state, service, route, &newest));
     declared.chain(previews.map(|listed| ListedRoute { is_preview: true, ..listed })).collect()
 }
 
@@ -138,7 +143,7 @@ fn listed_route(
         (revisions.iter().filter_map(port).collect(), route.basic_auth.as_ref().and_then(content));
     if let Some(auth) = &route.forward_auth {
         // Proxies below level 22 would admit everybody. With `basicAuth` and no users, they admit nobody.
-        route.basic_auth = Some(auth.service.clone());
+        route.basic_auth.get_or_insert_with(|| auth.service.clone());
     }
     ListedRoute { route, ports, is_preview: false, certificate, users, challenge }
 }

@@ -58,6 +58,7 @@ pub use document::{
 };
 pub use encoding::{NotText, decode};
 pub use errors::{Errors, Place, Problem, Style, render_warnings};
+pub use leaf::route::RESERVED_HEADERS;
 pub use leaf::system::{ULIMITS, is_alias, is_cdi_name, is_host_name, is_sysctl};
 pub use leaf::word::{check_image, is_env_name};
 pub use manual::manual;

@@ -17,6 +17,7 @@ pub mod certificate;
 pub mod container;
 pub mod directory;
 pub mod event;
+pub mod exposure;
 pub mod feature_level;
 mod grants;
 mod hook;
@@ -59,6 +60,7 @@ mod restriction;
 pub mod revision;
 pub mod rollout;
 pub mod route;
+pub mod route_rule;
 pub mod run;
 pub mod schedule;
 mod script;
@@ -120,7 +122,7 @@ pub use node::{
     Usage,
 };
 pub use object::{
-    Amendment, Declaration, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,
+    Amendment, Declaration, ImageFacts, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,
     ValueSetDeclaration,
 };
 pub use observed::{
@@ -147,7 +149,7 @@ pub use replica::{Desired, Replica, StopReason};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
 pub use rollout::{AwaitedRun, PauseCause, Rollout, RolloutPhase};
-pub use route::{BackendProtocol, ForwardAuth, Route, RouteTimeouts, Tls};
+pub use route::{BackendProtocol, ForwardAuth, ImagePort, Rewrite, RewriteKind, Route, RouteTimeouts, Tls};
 pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
 pub use schedule::{Schedule, ScheduleError, Timetable};
 pub use script::{ScriptRuns, ScriptState};

@@ -133,10 +133,18 @@ impl Declaration {
 /// The answers of nodes that an apply needs. Servers add them; clients do not send them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFacts {
-    /// The paths that images declare with `VOLUME`. `None`: they are assumed to be those of the present image.
-    pub image_volumes: BTreeMap<Digest, Option<Vec<String>>>,
+    /// `None`: the facts are assumed to be those of the present image.
+    pub images: BTreeMap<Digest, Option<ImageFacts>>,
     /// The pinned host paths that have no node yet.
     pub folders: BTreeMap<String, FolderSurvey>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImageFacts {
+    /// The paths of `VOLUME`.
+    pub volumes: Vec<String>,
+    /// The lowest TCP port of `EXPOSE`.
+    pub port: Option<u16>,
 }
 
 /// A declared service. Its images may lack digests.

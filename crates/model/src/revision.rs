@@ -3,7 +3,8 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    Deploy, Generation, Mount, ReplicaTemplate, RevisionNumber, Timestamp, quantity::debug_as_display,
+    Deploy, Generation, Mount, ReplicaTemplate, RevisionNumber, Timestamp, exposure::Exposure,
+    quantity::debug_as_display,
 };
 
 /// SHA-256 of the template's canonical encoding.
@@ -32,6 +33,8 @@ pub struct Revision {
     pub status: RevisionStatus,
     /// The first and the latest deploys, oldest first. Servers below [`crate::FeatureLevel::AUTHORS`] record none.
     pub deploys: Vec<Deploy>,
+    /// The routes and rules with which it ran last. `None` while it is the declared revision.
+    pub exposure: Option<Exposure>,
 }
 
 /// The result of the rollouts to a revision.

@@ -1,12 +1,15 @@
 //! Routes: the host names and paths under which the proxies offer a service.
 //!
 //! Routes are not part of the template, so a change replaces no replica, and a rollback does not restore earlier ones.
+//! Their guards outlast a failed release, though ([`crate::exposure`]).
 
 use std::collections::BTreeMap;
 
 use crate::{
     AddressRange, Bytes, HostName, Issuer, Listeners, Millis, Name, Port, Protocol, ProxySettings,
-    ReplicaTemplate, ServiceKey, ServiceSpec, Strategy, probe::ProbePort,
+    ReplicaTemplate, ServiceKey, ServiceSpec, Strategy,
+    probe::ProbePort,
+    route_rule::{Pattern, Rule, Text},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,20 +17,35 @@ pub struct Route {
     pub host: HostName,
     /// A prefix of whole path segments. It begins with `/`, and only `/` itself ends with it.
     pub path: String,
+    /// Selects the requests in place of `path`.
+    pub rule: Option<Rule>,
+    /// The rank among the routes of the host that have a rule.
+    pub priority: u64,
+    /// Whether no request reaches a replica.
+    pub closed: bool,
     /// The port of the replicas. `None` for a redirect, and for the only TCP port.
     pub port: Option<ProbePort>,
+    pub image_port: ImagePort,
     pub protocol: BackendProtocol,
     /// Whether the replicas expect TLS. Their certificates are not verified.
     pub backend_tls: bool,
     /// Whether replicas get the path without [`Route::path`].
     pub strip_prefix: bool,
+    /// They follow `strip_prefix`, in this order.
+    pub rewrites: Vec<Rewrite>,
     /// The URL to which clients are redirected, with the rest of their path and their query appended.
     pub redirect: Option<String>,
     /// Headers of responses, by their names in lower case. An empty value removes the header.
     pub headers: BTreeMap<String, String>,
+    /// The same for requests.
+    pub request_headers: BTreeMap<String, String>,
     /// The secret with the users: either a password for each key, or one value with lines of `user:password`.
     pub basic_auth: Option<Name>,
-    /// A route of a spec has at most one of this and `basic_auth`. In the directory, this one takes precedence.
+    /// The header in which replicas get the user of `basic_auth`.
+    pub user_header: Option<String>,
+    /// Whether replicas get the header with the password of `basic_auth`.
+    pub pass_authorization: bool,
+    /// A route of a spec has at most one of this and `basic_auth`.
     pub forward_auth: Option<ForwardAuth>,
     /// The addresses of the clients that may use the route. Empty: all.
     pub allow_from: Vec<AddressRange>,
@@ -45,6 +63,34 @@ pub struct Route {
     pub max_errors: Option<u8>,
 }
 
+/// When an apply replaces the port of a route by the lowest one that the image exposes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ImagePort {
+    #[default]
+    Never,
+    IfLower,
+    Always,
+}
+
+/// A replacement in the path or the URL of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rewrite {
+    pub pattern: Pattern,
+    /// `${1}` stands for the first group of the pattern.
+    pub to: String,
+    pub kind: RewriteKind,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RewriteKind {
+    /// Replicas get the new path.
+    #[default]
+    Path,
+    /// Clients are sent to the new URL.
+    Redirect,
+    PermanentRedirect,
+}
+
 /// The service that decides whether a request may pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardAuth {
@@ -56,6 +102,8 @@ pub struct ForwardAuth {
     pub path: String,
     /// The headers of its answer that replicas get, and that clients cannot supply.
     pub headers: Vec<String>,
+    /// The number of changes of the path that precede the question: `strip_prefix` if it is set, and then `rewrites`.
+    pub after_rewrites: u32,
 }
 
 impl ForwardAuth {
@@ -129,6 +177,14 @@ impl Route {
         Route {
             host,
             path: "/".to_owned(),
+            rule: None,
+            priority: 0,
+            closed: false,
+            image_port: ImagePort::Never,
+            rewrites: Vec::new(),
+            request_headers: BTreeMap::new(),
+            user_header: None,
+            pass_authorization: false,
             port: None,
             protocol: BackendProtocol::default(),
             backend_tls: false,
@@ -147,6 +203,60 @@ impl Route {
             public: false,
             max_errors: None,
         }
+    }
+
+    /// Returns the fields that select its requests. No two routes have the same.
+    pub fn selector(&self) -> (&HostName, &str, Option<&Rule>) {
+        (&self.host, &self.path, self.rule.as_ref())
+    }
+
+    /// Whether requests can go to replicas.
+    pub fn is_served(&self) -> bool {
+        self.redirect.is_none() && !self.closed
+    }
+
+    /// Whether it refuses some clients by itself.
+    pub fn is_guarded(&self) -> bool {
+        self.closed || self.basic_auth.is_some() || self.forward_auth.is_some() || !self.allow_from.is_empty()
+    }
+
+    /// Returns the route as versions below [`crate::FeatureLevel::COMPOSE_SEMANTICS`] read it.
+    pub fn for_older_versions(&self) -> Route {
+        Route {
+            rule: None,
+            priority: 0,
+            closed: false,
+            image_port: ImagePort::Never,
+            rewrites: Vec::new(),
+            request_headers: BTreeMap::new(),
+            user_header: None,
+            pass_authorization: false,
+            forward_auth: self.forward_auth.clone().map(|auth| ForwardAuth { after_rewrites: 0, ..auth }),
+            ..self.clone()
+        }
+    }
+
+    /// Whether `path` and `allow_from`, which older versions know, say roughly the same as the rule. `all` are the routes
+    /// of its service.
+    pub fn suits_older_versions(&self, all: &[Route]) -> bool {
+        let is_repeated = |rule: &Rule| match rule {
+            Rule::Path(Text::Exact(path) | Text::Prefix(path)) => {
+                path.trim_end_matches('/') == self.path.trim_end_matches('/')
+            }
+            Rule::Client(_) => !self.allow_from.is_empty(),
+            _ => false,
+        };
+        // Those versions prefer the longer path to the higher priority.
+        let takes_requests = |other: &Route| {
+            other.host == self.host
+                && other.selector() != self.selector()
+                && (other.path == self.path
+                    || self.is_guarded()
+                        && other.priority < self.priority
+                        && other.path.starts_with(&self.path))
+        };
+        !all.iter().any(takes_requests)
+            && self.rule.iter().flat_map(Rule::conditions).flat_map(Rule::alternatives).all(is_repeated)
     }
 
     /// Returns the host with the path, as problems name it: `example.com/api`.
@@ -204,7 +314,7 @@ impl Route {
             Some(ProbePort::Number(number)) => port.port == *number,
             None => true,
         })?;
-        meant.counterpart(declared, ports).filter(|_| self.redirect.is_none()).map(|port| port.port)
+        meant.counterpart(declared, ports).filter(|_| self.is_served()).map(|port| port.port)
     }
 }
 

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, Ipv6Addr},
+    sync::Arc,
 };
 
 use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
     ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
     ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns,
-    ServiceKey, Strategy, Timestamp, Trigger, Version,
+    ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -211,6 +212,10 @@ impl ServiceSpec {
             (routes.iter().any(|route| route.public), FeatureLevel::PUBLIC_ROUTES),
             (routes.iter().any(|route| route.max_errors.is_some()), FeatureLevel::RELEASES),
             (routes.iter().any(|it| it.forward_auth.is_some() || it.backend_tls), FeatureLevel::SITE_MOVES),
+            (
+                routes.iter().any(|route| *route != route.for_older_versions()),
+                FeatureLevel::COMPOSE_SEMANTICS,
+            ),
             (!aliases.is_empty(), FeatureLevel::ALIASES),
             (update.overlaps_with_data, FeatureLevel::COMPOSE_SEMANTICS),
             (template.mounts().any(|mount| mount.checkout().is_some()), FeatureLevel::COMPOSE_SEMANTICS),
@@ -384,6 +389,8 @@ pub struct Service {
     pub resumes: bool,
     /// `None` below [`FeatureLevel::RELEASES`].
     pub last_release: Option<Release>,
+    /// The guards that a release has loosened. They apply while a revision that it replaces can answer, in any service.
+    pub replaced_exposure: Option<Arc<Exposure>>,
 }
 
 impl Service {

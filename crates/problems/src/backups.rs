@@ -93,6 +93,7 @@ mod tests {
             expects: None,
             schedule_from: None,
             stays_stopped: false,
+            keeps_exposure: false,
             author: None,
             release: None,
             at: SETUP,

@@ -136,13 +136,19 @@ pub fn taken_ports(state: &State, visible: Option<&model::NamespaceSet>) -> Vec<
     taken
 }
 
-/// Describes a route whose port does not exist in the revision that gets the requests.
+/// Describes a route that the revision with the traffic cannot serve, because it lacks the port or never had the route.
 pub fn missing_port(state: &State, service: &Service, route: &Route, is_preview: bool) -> Option<String> {
     let unreleased = service.split().filter(|split| split.percent == 0 && !is_preview);
     let serving = unreleased.map_or(service.revision, |split| split.old);
-    let ports = &state.revision(&service.key, serving)?.template.ports;
-    if route.redirect.is_some() || route.port_in(&service.spec.template.ports, ports).is_some() {
-        return None;
+    let revision = state.revision(&service.key, serving).filter(|_| route.is_served())?;
+    if route.port_in(&service.spec.template.ports, &revision.template.ports).is_some() {
+        let exposure = revision.exposure.as_ref().filter(|_| !is_preview)?;
+        let is_withheld = exposure.restrict_route(route, &service.spec, &revision.template.ports).is_none()
+            && !exposure.has_published(route, service, revision);
+        return is_withheld.then(|| format!(
+            "revision {serving} was deployed without this route, so requests get status 503; that ends when a \
+             release with the route gets traffic"
+));
     }
     let remedy = match serving == service.revision {
         true => "deploy a revision that has the port, or remove the route".to_owned(),

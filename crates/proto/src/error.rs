@@ -42,6 +42,8 @@ pub enum Problem {
     Platform(#[from] model::PlatformError),
     #[error(transparent)]
     Host(#[from] HostNameError),
+    #[error("is not a rule: {0}")]
+    Rule(#[from] model::route_rule::RuleError),
     #[error(transparent)]
     BackupSubject(#[from] model::BackupSubjectError),
     #[error("is not protobuf of the expected type: {0}")]

@@ -179,6 +179,7 @@ table::conversions! {
         expects: optional_newtype(Version),
         release: same,
         stays_stopped: same,
+        keeps_exposure: same,
         schedule_from as schedule_from_unix_ms: optional_newtype(Timestamp),
         author: optional,
         at as at_unix_ms: newtype(Timestamp),

@@ -1,19 +1,23 @@
 //! Conversions of routes, of the stages of rollouts, and of the domains of namespaces.
 
 use model::{
-    AddressRange, BlueGreen, Bytes, CanaryStep, ForwardAuth, HostName, Millis, RevisionNumber, Route,
-    RouteTimeouts, StageProgress, Strategy, Timestamp, Tls,
+    AddressRange, BlueGreen, Bytes, CanaryStep, ForwardAuth, HostName, Millis, RevisionNumber, Rewrite,
+    Route, RouteTimeouts, StageProgress, Strategy, Timestamp, Tls, exposure::Exposure,
 };
 
 use crate::{
     error::{DecodeError, Problem, Within},
-    field, table,
+    field,
+    network_policy::{allow_from_from_wire, allow_from_to_wire},
+    table,
     v1::{self, route, update_policy},
 };
 
 table::enums! {
     zero is the default:
     BackendProtocol { Auto, Http1, Http2 }
+    ImagePort { Never, IfLower, Always }
+    RewriteKind { Path, Redirect, PermanentRedirect }
 }
 
 table::conversions! {
@@ -36,6 +40,14 @@ table::conversions! {
         tls: oneof,
         access_log: same,
         public: same,
+        rule: optional(parsed),
+        priority: same,
+        closed: same,
+        image_port: value(v1::ImagePort),
+        rewrites: list,
+        request_headers: same,
+        user_header: same,
+        pass_authorization: same,
         max_errors: with(|share| share.map(u32::from), |wire| wire.map(|share| share.clamp(1, 100) as u8)),
     }
 
@@ -45,6 +57,19 @@ table::conversions! {
         port: port,
         path: same,
         headers: same,
+        after_rewrites: same,
+    }
+
+    Rewrite as v1::Rewrite {
+        pattern: parsed,
+        to: same,
+        kind: value(v1::RewriteKind),
+    }
+
+    Exposure as v1::Exposure {
+        routes: list,
+        release: same,
+        allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
     }
 
     RouteTimeouts as v1::RouteTimeouts {

@@ -43,6 +43,10 @@ table::conversions! {
         instruction: unless_default,
         resumes: same,
         last_release: optional,
+        replaced_exposure: with(
+            |shared| shared.as_deref().map(Into::into),
+            |wire| wire.map(TryInto::try_into).transpose()?.map(Arc::new),
+        ),
     }
 
     Instruction as v1::Instruction {
@@ -151,6 +155,7 @@ table::conversions! {
         generation: newtype(Generation),
         created_at as created_at_unix_ms: newtype(Timestamp),
         deploys: list,
+        exposure: optional,
     }
 
     Replica as v1::Replica {

@@ -55,6 +55,9 @@ pub(crate) fn question(
     let target = head.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     headers.insert("x-forwarded-method", head.method.as_str().parse().ok()?);
     headers.insert("x-forwarded-uri", target.parse().ok()?);
+    // oauth2-proxy returns to this URL after the login. Without it, it would forget the host.
+    let url = format!("{}://{}{}", origin.scheme(), authority.to_str().ok()?, head.uri.path_and_query()?);
+    headers.insert("x-auth-request-redirect", url.parse().ok()?);
     headers.insert(FORWARDED_FOR, origin.client.to_string().parse().ok()?);
     headers.insert(FORWARDED_HOST, authority.clone());
     headers.insert(HOST, authority.clone());

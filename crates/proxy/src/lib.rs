@@ -33,6 +33,7 @@ mod table;
 mod tls;
 mod tunnel;
 mod upload;
+mod users;
 mod worker;
 
 use std::{
@@ -186,7 +187,7 @@ impl Proxy {
 
     pub fn status(&self) -> Status {
         let (shared, table) = (&self.0.shared, self.0.shared.table.load_full());
-        let entries = || table.sites().flat_map(|site| &site.entries);
+        let entries = || table.sites().flat_map(|site| site.entries());
         let certificates = table.sites().filter_map(|site| Some(site.certificate.as_ref()?.0));
         let contents: BTreeSet<_> =
             entries().filter_map(|it| Some(it.users.as_ref()?.0)).chain(certificates).collect();

@@ -1,12 +1,15 @@
 //! The way of a request from its head to its route: checks, challenges and redirects. Start reading at [`handle`].
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
-    Method, Request, Response, StatusCode, Uri, Version,
+    HeaderMap, Method, Request, Response, StatusCode, Uri, Version,
     body::{Body, Incoming},
-    header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE},
+    header::{
+        AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING,
+        UPGRADE,
+    },
     http::{request::Parts, uri::PathAndQuery},
 };
 use model::{BackendProtocol, Tls};
@@ -19,7 +22,8 @@ use crate::{
         forwarding::{FORWARDED_PREFIX, Origin, join_cookies, remove_identity},
         head::{self, HeadScan},
         pages::{Refusal, redirect},
-        path,
+        rewrite::{self, Rewritten},
+        rule,
     },
     download::{Download, Source},
     exchange::Exchange,
@@ -28,6 +32,7 @@ use crate::{
     linger::Lingering,
     table::{Entry, Site, Table},
     upload::Upload,
+    users::Login,
 };
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
@@ -50,8 +55,15 @@ pub(crate) fn handle(
     let mut exchange = Exchange::begin(client);
     let (version, is_head) = (request.version(), request.method() == Method::HEAD);
     let has_body = !request.body().is_end_stream();
-    let mut decision = decide(&mut exchange, request, scan.unwrap_or_default());
+    let mut login = None;
+    let mut decision = decide(&mut exchange, request, scan.unwrap_or_default(), &mut login);
     async move {
+        if let Some(login) = login
+            && let Err(refusal) = Box::pin(login.verify()).await
+        {
+            exchange.witness = None;
+            decision = Err(refusal);
+        }
         let relayed = match &mut decision {
             Ok(Decision::Forward(outgoing, None)) => {
                 forward(&mut exchange, outgoing).await.map_err(|it| it.page())
@@ -91,7 +103,13 @@ fn own_response(exchange: &mut Exchange, page: Response<Bytes>, is_head: bool) -
     Response::from_parts(head, Source::Page(if is_head { Bytes::new() } else { body }))
 }
 
-fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -> Result<Decision, Refusal> {
+/// The result holds only if the caller can verify `login`.
+fn decide(
+    exchange: &mut Exchange,
+    request: Request<Incoming>,
+    scan: HeadScan,
+    login: &mut Option<Box<Login>>,
+) -> Result<Decision, Refusal> {
     let (client, (mut head, body)) = (exchange.client.clone(), request.into_parts());
     let body = Lingering::new(body, head.version);
     let table = client.worker.shared.table.load();
@@ -117,7 +135,7 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
     {
         return Ok(Decision::Answer(Response::new(challenge.key_authorization.clone().into())));
     }
-    let (entry, path) = path::select(&site.entries, |entry| &entry.prefix, head.uri.path())?;
+    let (entry, path) = rule::select((&site.ruled, &site.plain), |entry| &entry.prefix, &head, origin)?;
     exchange.matched(entry, &head, &host, origin.client);
     if !entry.allows(origin.client) {
         return Err(Refusal::Forbidden);
@@ -132,30 +150,45 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
         };
         return Ok(Decision::Answer(redirect(&url, head.uri.path(), head.uri.query())));
     }
-    if entry.route.basic_auth.is_some() && entry.route.forward_auth.is_none() {
-        let given = head.headers.remove(AUTHORIZATION);
-        entry
-            .users
-            .as_ref()
-            .filter(|(_, users)| users.accept(given.as_ref()))
-            .ok_or(Refusal::Unauthenticated)?;
+    if entry.needs_password {
+        let given = entry.users.as_ref().and_then(|(_, users)| users.login(head.headers.get(AUTHORIZATION)?));
+        *login = Some(Box::new(given.ok_or(Refusal::Unauthenticated)?));
     }
     if let Some(url) = &entry.route.redirect {
         return Ok(Decision::Answer(redirect(url, entry.prefix.rest(&path), head.uri.query())));
     }
+    let base = (origin.scheme(), authority.to_str().unwrap_or_default());
+    let after = |steps| rewrite::apply((&entry.route, &entry.prefix), steps, base, &head, &path);
+    let target = match after(usize::MAX)? {
+        Rewritten::Redirect(response) => return Ok(Decision::Answer(response)),
+        Rewritten::Path(_) if entry.route.closed => return Err(Refusal::Closed),
+        Rewritten::Path(path) => target_for(&path, &head.uri)?,
+    };
+    let asked = match &entry.route.forward_auth {
+        Some(auth) => match after(auth.after_rewrites as usize)? {
+            Rewritten::Path(path) => Some((auth, rewrite::canonical(&path))),
+            Rewritten::Redirect(response) => return Ok(Decision::Answer(response)),
+        },
+        None => None,
+    };
     exchange.witness = entry.listed.maintenance.is_none().then_some(origin.client);
     let shared = &client.worker.shared;
     if client.worker.requests.get() > shared.limits.connections.div_ceil(shared.mailboxes.len()) {
         return Err(Refusal::Overloaded);
     }
     let upload = Upload::new(body, entry.route.max_body, exchange.started)?;
-    let target = target_for(entry, &path, &head.uri)?;
-    let asked = entry.route.forward_auth.as_ref().map(|auth| (auth, path.into_owned()));
     let upgrade = head::upgrade(&head).filter(|_| upload.length() == Some(0));
     origin.rewrite(&mut head.headers, &client.peer_text, &authority);
+    set_request_headers(&mut head.headers, entry);
     let question = asked.map(|(auth, path)| forward_auth::question(auth, &head, &path, origin, &authority));
     let question = question.map(|it| it.ok_or(Refusal::Unchecked)).transpose()?;
     let lot = Lot::of(entry.listed.split, &head.headers, fastrand::u32(..));
+    state_identity(&mut head.headers, entry, login.as_deref());
+    let authority = entry
+        .request_headers
+        .iter()
+        .find(|(name, value)| name == HOST && !value.is_empty())
+        .map_or(authority, |(_, host)| host.clone());
     let mut outgoing = Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot };
     address(&mut outgoing, authority, target)?;
     Ok(Decision::Forward(outgoing, question))
@@ -175,12 +208,7 @@ fn site<'a>(table: &'a Table, host: &str, server_name: Option<&str>) -> Result<&
 }
 
 /// Returns the path and the query that a replica gets.
-fn target_for(entry: &Arc<Entry>, path: &str, uri: &Uri) -> Result<PathAndQuery, Refusal> {
-    let path = match entry.prefix.rest(path) {
-        _ if !entry.route.strip_prefix => path,
-        "" => "/",
-        rest => rest,
-    };
+fn target_for(path: &str, uri: &Uri) -> Result<PathAndQuery, Refusal> {
     match (uri.path_and_query(), uri.query()) {
         (Some(unchanged), _) if unchanged.as_str().starts_with('/') && unchanged.path() == path => {
             Ok(unchanged.clone())
@@ -191,17 +219,36 @@ fn target_for(entry: &Arc<Entry>, path: &str, uri: &Uri) -> Result<PathAndQuery,
     .map_err(|_| Refusal::AmbiguousPath)
 }
 
+fn set_request_headers(headers: &mut HeaderMap, entry: &Entry) {
+    if entry.route.strip_prefix && entry.prefix.depth() > 0 {
+        headers.extend(HeaderValue::try_from(&entry.route.path).map(|prefix| (FORWARDED_PREFIX, prefix)));
+    }
+    for (name, value) in &entry.request_headers {
+        remove_identity(headers, std::slice::from_ref(name));
+        if !value.is_empty() {
+            headers.insert(name, value.clone());
+        }
+    }
+}
+
+/// Replaces the claims of a client by the name with which it logs in.
+fn state_identity(headers: &mut HeaderMap, entry: &Entry, login: Option<&Login>) {
+    if !entry.identity.is_empty() {
+        remove_identity(headers, &entry.identity);
+    }
+    let Some(login) = login else { return };
+    if !entry.route.pass_authorization && !entry.route.request_headers.contains_key(AUTHORIZATION.as_str()) {
+        headers.remove(AUTHORIZATION);
+    }
+    let name = entry.route.user_header.as_ref().and_then(|name| HeaderName::try_from(name).ok());
+    headers.extend(name.zip(HeaderValue::from_bytes(&login.name).ok()));
+}
+
 /// Sets the protocol, the target and the headers that depend on them.
 fn address(outgoing: &mut Outgoing, authority: HeaderValue, target: PathAndQuery) -> Result<(), Refusal> {
     let Outgoing { head: Parts { method, uri, version, headers, extensions, .. }, entry, .. } = outgoing;
     extensions.clear();
     join_cookies(headers);
-    if !entry.identity.is_empty() {
-        remove_identity(headers, &entry.identity);
-    }
-    if entry.route.strip_prefix && entry.prefix.depth() > 0 {
-        headers.extend(HeaderValue::try_from(&entry.route.path).map(|prefix| (FORWARDED_PREFIX, prefix)));
-    }
     let is_http2 = match entry.route.protocol {
         BackendProtocol::Auto => head::is_grpc(headers),
         BackendProtocol::Http1 => false,

@@ -3,6 +3,7 @@
 mod build;
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     net::{IpAddr, SocketAddrV4},
     sync::Arc,
@@ -13,17 +14,16 @@ use hyper::{
     HeaderMap,
     header::{HeaderName, HeaderValue},
 };
-use model::{Challenge, ContentId, ListedService, Listeners, RevisionNumber, Route, ServiceKey};
+use model::{
+    Challenge, ContentId, ListedService, Listeners, RevisionNumber, Route, ServiceKey, route_rule::Rule,
+};
 use rustls::sign::CertifiedKey;
 
 use crate::{
-    core::{
-        access::{Users, service_allows},
-        forwarding::is_within,
-        path::Prefix,
-    },
+    core::{access::service_allows, forwarding::is_within, path::Prefix},
     counters::{ClientVerdicts, Traffic, Verdicts},
     replicas::Replica,
+    users::Users,
 };
 
 #[derive(Default)]
@@ -39,8 +39,10 @@ pub(crate) struct Table {
 /// The routes of one host.
 #[derive(Default)]
 pub(crate) struct Site {
-    /// Sorted by decreasing depth of their paths.
-    pub entries: Vec<Arc<Entry>>,
+    /// Those without a rule, sorted by decreasing depth of their paths.
+    pub plain: Vec<Arc<Entry>>,
+    /// The others, sorted by decreasing priority.
+    pub ruled: Vec<(Rule, Arc<Entry>)>,
     pub certificate: Option<(ContentId, Arc<CertifiedKey>)>,
     /// With the certificate for TLS-ALPN-01.
     pub challenge: Option<(Challenge, Arc<CertifiedKey>)>,
@@ -56,12 +58,14 @@ pub(crate) struct Entry {
     /// The ports of all revisions.
     ports: Vec<u16>,
     /// `None` if the route has no users, or if they are not available.
-    pub users: Option<(ContentId, Users)>,
+    pub users: Option<(ContentId, Arc<Users>)>,
+    pub needs_password: bool,
     /// The way to the service of `forwardAuth`. `None` if the route has none, or may not use it.
     pub gate: Option<Arc<Entry>>,
-    /// The headers that `forwardAuth` sets in any route of the service.
+    /// The headers that clients cannot send: those that a login sets in any route of the service.
     pub identity: Vec<HeaderName>,
     headers: Vec<(HeaderName, HeaderValue)>,
+    pub request_headers: Vec<(HeaderName, HeaderValue)>,
     /// The replicas, in groups with their shares in percent.
     pub groups: Vec<(u8, Vec<Arc<Target>>)>,
     /// The responses that concern no replica.
@@ -94,12 +98,29 @@ impl Table {
 
     /// Returns the present form of a route from an earlier table.
     pub fn successor(&self, earlier: &Entry) -> Option<Arc<Entry>> {
-        let entries = &self.site(earlier.route.host.as_str())?.entries;
-        let identity = (&earlier.service, &earlier.route.host, &earlier.route.path);
+        let mut entries = self.site(earlier.route.host.as_str())?.entries();
         entries
-            .iter()
-            .find(|entry| (&entry.service, &entry.route.host, &entry.route.path) == identity)
+            .find(|entry| {
+                entry.service == earlier.service && entry.route.selector() == earlier.route.selector()
+            })
             .cloned()
+    }
+}
+
+impl Site {
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.plain.iter().chain(self.ruled.iter().map(|(_, entry)| entry))
+    }
+
+    fn add(&mut self, entry: Arc<Entry>) {
+        match entry.route.rule.clone() {
+            Some(rule) => self.ruled.push((rule, entry)),
+            None => self.plain.push(entry),
+        }
+        self.plain.sort_by_key(|entry| Reverse((entry.prefix.depth(), entry.prefix.is_guarded)));
+        self.ruled.sort_by_key(|(_, entry)| {
+            Reverse((entry.route.priority, entry.prefix.is_guarded, entry.prefix.depth()))
+        });
     }
 }
 

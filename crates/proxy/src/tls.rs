@@ -53,7 +53,7 @@ impl ResolvesServerCert for Resolver {
         } else if let Some((_, key)) = &site.certificate {
             Some(key.clone())
         } else {
-            site.entries.iter().any(|entry| entry.route.tls != Tls::Off).then(|| self.provisional.clone())
+            site.entries().any(|entry| entry.route.tls != Tls::Off).then(|| self.provisional.clone())
         }
     }
 }

@@ -110,7 +110,9 @@ impl Command {
     /// it.
     pub fn needs(&self) -> FeatureLevel {
         match self {
-            Command::Apply(Apply { stays_stopped: true, .. }) => FeatureLevel::COMPOSE_SEMANTICS,
+            Command::Apply(Apply { stays_stopped: true, .. } | Apply { keeps_exposure: true, .. }) => {
+                FeatureLevel::COMPOSE_SEMANTICS
+            }
             Command::Apply(apply) if apply.spec.template.has_platforms() => {
                 apply.spec.needs().max(FeatureLevel::PLATFORMS)
             }
@@ -353,6 +355,8 @@ pub struct Apply {
     pub schedule_from: Option<Timestamp>,
     /// See [`model::ServiceDeclaration::stays_stopped`].
     pub stays_stopped: bool,
+    /// Whether the template is a variant of the running one, and so inherits [`crate::State::kept_exposure`].
+    pub keeps_exposure: bool,
     /// Recorded in the revision, if the command makes it the current one.
     pub author: Option<Author>,
     pub at: Timestamp,

@@ -13,6 +13,7 @@
 mod apply;
 mod backups;
 pub mod command;
+mod exposure;
 mod grants;
 mod image_holders;
 mod image_locations;
@@ -51,6 +52,7 @@ pub use backups::{BackupChange, Backups};
 pub use command::{
     Apply, Command, NodeChange, PushChange, PutNamespace, PutValueSet, ReplicaPlacement, Step, TrustChange,
 };
+pub use exposure::RouteInForce;
 pub use image_holders::{
     MissingCopy, copyable_elsewhere, images_to_retain, missing_copies, push_target, sole_copies,
 };

@@ -132,7 +132,7 @@ impl State {
                 let (service, host, other) = (key.clone(), route.host.clone(), other.clone());
                 if other.namespace != key.namespace {
                     return Err(RouteConflict::HostTaken { service, host, by: Some((other, theirs.host)) });
-                } else if host == theirs.host && route.path == theirs.path {
+                } else if route.selector() == theirs.selector() {
                     return Err(RouteConflict::PathTaken { service, host, path: theirs.path, by: other });
                 } else if host == theirs.host && route.tls != theirs.tls {
                     return Err(RouteConflict::OtherTls { service, host, other });

@@ -139,6 +139,11 @@ impl State {
             uses(&service.key, &service.spec.template)
                 || runs.is_some_and(|revision| uses(&service.key, &revision.template))
                 || routes_use(&service.spec, set)
+                || set.kind == ValueSetKind::Secret
+                    && self
+                        .routes_in_force(service)
+                        .iter()
+                        .any(|one| one.route.basic_auth.as_ref() == Some(&set.name))
         });
         using.map(|service| &service.key)
     }

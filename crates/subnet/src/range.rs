@@ -31,6 +31,43 @@ impl AddressRange {
         }
     }
 
+    /// Reads an address, or a range that is written with any of its addresses, as in `192.168.1.7/24`.
+    pub fn around(text: &str) -> Option<AddressRange> {
+        let Some((address, prefix)) = text.split_once('/') else {
+            return text.parse().ok().map(AddressRange::of_one);
+        };
+        match address.parse().ok()? {
+            IpAddr::V4(address) => Subnet::containing(address, prefix.parse().ok()?).map(AddressRange::V4),
+            IpAddr::V6(address) => {
+                Ipv6Subnet::containing(address, prefix.parse().ok()?).map(AddressRange::V6)
+            }
+        }
+    }
+
+    /// Returns the addresses that are in both ranges. Ranges are either nested or disjoint.
+    pub fn intersection(self, other: AddressRange) -> Option<AddressRange> {
+        let (narrow, wide) = if self.prefix() > other.prefix() { (self, other) } else { (other, self) };
+        let first = match narrow {
+            AddressRange::V4(range) => range.network().into(),
+            AddressRange::V6(range) => range.network.into(),
+        };
+        wide.contains(first).then_some(narrow)
+    }
+
+    /// Returns the addresses that are in both lists.
+    pub fn common(left: &[AddressRange], right: &[AddressRange]) -> Vec<AddressRange> {
+        let pairs = left.iter().flat_map(|one| right.iter().filter_map(|other| one.intersection(*other)));
+        Vec::from_iter(std::collections::BTreeSet::from_iter(pairs))
+    }
+
+    /// Returns the number of bits that all its addresses share.
+    pub fn prefix(self) -> u8 {
+        match self {
+            AddressRange::V4(range) => range.prefix(),
+            AddressRange::V6(range) => range.prefix,
+        }
+    }
+
     /// Whether the range contains an address. Ranges of one version contain no addresses of the other one.
     pub fn contains(self, address: IpAddr) -> bool {
         match (self, address) {

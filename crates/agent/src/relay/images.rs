@@ -183,7 +183,7 @@ pub(super) async fn resolve(
     Ok(stream.send(Frame::ResolvedImage(resolved)).await?)
 }
 
-/// Sends the paths that an image declares as volumes.
+/// Sends the paths that an image declares as volumes, and its lowest port.
 pub(super) async fn list_volumes(
     host: &Host,
     request: v1::open::ListImageVolumes,
@@ -192,16 +192,19 @@ pub(super) async fn list_volumes(
     let v1::ImageRef { reference, digest, from_registry, .. } = request.image.unwrap_or_default();
     let digest: Digest = digest.unwrap_or_default().parse()?;
     let (store, wanted) = (host.images.clone(), digest.clone());
-    let paths = match blocking(move || store.stored_volumes(&wanted)).await? {
-        Some(paths) => paths,
+    let configs = match blocking(move || store.stored_config(&wanted)).await? {
+        Some(config) => vec![config],
         None if from_registry => {
             let login = request.login.map(credentials);
-            pull::inspect(host, &reference, &digest, login, Store::fetch_volumes).await?
+            pull::inspect(host, &reference, &digest, login, Store::fetch_configs).await?
         }
         None => return Err(StreamError::Failed("no ready node has the image".to_owned())),
     };
-    let paths = paths.into_iter().map(|path| (path, String::new())).collect();
-    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths })).await?)
+    let ports = configs.iter().flat_map(|config| &config.exposed_ports);
+    let image_port = ports.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).min();
+    let paths =
+        configs.into_iter().flat_map(|config| config.volumes).map(|path| (path, String::new())).collect();
+    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths, image_port })).await?)
 }
 
 async fn answer(host: &Host, stream: &mut RelayStream, images: &[Image]) -> Result<(), StreamError> {

@@ -121,6 +121,8 @@ pub enum BackupVerb {
         /// Ids, from `wharf backup ls`
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        #[command(flatten)]
+        consent: crate::args::Consent,
     },
     /// Make no further backups; those at the destination stay
     Off,

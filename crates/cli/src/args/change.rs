@@ -94,6 +94,8 @@ pub struct Apply {
 
     #[command(flatten)]
     pub waiting: Waiting,
+    #[command(flatten)]
+    pub consent: crate::args::Consent,
 }
 
 #[derive(Clone, Debug, ClapArgs)]
@@ -174,6 +176,8 @@ pub struct Delete {
     /// Stop waiting after this time (exit code 5); the deletion continues
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = read_duration)]
     pub timeout: Duration,
+    #[command(flatten)]
+    pub consent: crate::args::Consent,
 }
 
 impl Delete {

@@ -173,6 +173,14 @@ impl Global {
     }
 }
 
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct Consent {
+    /// Ask no question on a terminal
+    #[arg(short, long, env = "WHARF_YES", hide_env_values = true, overrides_with = "yes")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
+    pub yes: bool,
+}
+
 /// The sources of global options, which decide their precedence. `None` if an option has its default value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OptionSources {

@@ -153,6 +153,8 @@ pub enum Volume {
         /// Delete only this earlier or unknown copy, even if a service uses the volume
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
+        #[command(flatten)]
+        consent: crate::args::Consent,
     },
 }
 

@@ -72,6 +72,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         resumes: false,
         scripts: None,
         last_release: None,
+        replaced_exposure: None,
     }
 }
 
@@ -79,6 +80,7 @@ fn revision(number: u64, status: RevisionStatus, of: &Service) -> Revision {
     let mut template = of.spec.template.clone();
     template.main.image.reference = format!("app:{number}");
     Revision {
+        exposure: None,
         number: RevisionNumber(number),
         hash: RevisionHash([number as u8; 32]),
         template: Arc::new(template),

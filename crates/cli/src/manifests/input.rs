@@ -9,7 +9,7 @@ use model::{Declaration, ImagePolicy, Name, ObjectKey, ServiceDeclaration, Servi
 
 use super::same_images;
 use crate::{
-    args::{Global, Images, Pull, target::Target},
+    args::{Consent, Global, Images, Pull, target::Target},
     exit::Failure,
 };
 
@@ -25,6 +25,7 @@ pub struct Input {
     pub may_change_mounts: bool,
     /// `--take-over`.
     pub may_take_over: bool,
+    pub consent: Consent,
     /// The value of `WHARF_NAMESPACE` without `-n`. It does not select the namespace of a project.
     pub ignored_namespace: Option<Name>,
     /// The images that projects can build, also if their builds are skipped.
@@ -80,6 +81,7 @@ impl Input {
             namespace,
             may_change_mounts: false,
             may_take_over: false,
+            consent: Consent::default(),
             ignored_namespace,
         }
     }
@@ -117,6 +119,14 @@ impl Input {
         match self.obstacles() {
             none if none.is_empty() => Ok(()),
             obstacles => Err(super::invalid(&Errors::new(obstacles, 0), super::projects::FORMAT)),
+        }
+    }
+
+    /// Refuses projects whose `x-wharf.contexts` excludes the selected cluster or these files.
+    pub fn check_context(&self) -> Result<(), Failure> {
+        match self.projects.iter().find_map(|project| project.wrong_context.clone()) {
+            Some(problem) => Err(super::invalid(&Errors::new(vec![problem], 0), super::projects::FORMAT)),
+            None => Ok(()),
         }
     }
 

@@ -7,6 +7,7 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
 use compose::{Node, Request, Translation};
@@ -22,6 +23,13 @@ use crate::{
     args::{ComposeOptions, Global, ProjectFiles, Variables, target::Target},
     exit::{Code, Failure},
 };
+
+/// The entry of `x-wharf.contexts` that applies to all projects of this process.
+static CONTEXT: OnceLock<String> = OnceLock::new();
+
+pub fn select_context(name: String) {
+    CONTEXT.get_or_init(|| name);
+}
 
 /// Collects the paths of projects, and reads them.
 pub(super) struct Projects<'a> {
@@ -160,6 +168,7 @@ impl<'a> Projects<'a> {
             env_files,
             profiles: [profiles, self.profiles.clone()].concat(),
             project_name,
+            context: Some(CONTEXT.get().map_or(compose::LOCAL_CONTEXT, String::as_str).to_owned()),
             variables: shell.chain(self.variables.set.iter().cloned()).collect(),
             files: &self.disk,
         }

@@ -283,13 +283,18 @@ pub fn routes(found: &[&RouteView], clock: &Clock, width: Width) -> Table {
         .columns(&["URL", "SERVICE", "READY", "CERTIFICATE", "EXPIRES", "NOTES"], &["SOURCE", "RENEWAL"]);
     let row = |found: &&RouteView| {
         let certificate = &found.certificate;
+        let access = found
+            .access
+            .as_ref()
+            .filter(|_| matches!(width, Width::Wide))
+            .map(|clients| format!("open to {clients}"));
         let normal = vec![
             found.url.clone(),
             found.service.to_string(),
             or_dash(found.route.redirect.is_none().then_some(found.ready_replicas)),
             display::certificate_state(certificate).to_owned(),
             or_dash(found.expires_at().map(|at| clock.date(at))),
-            text_or_dash(&routes::notes(found, clock).join("; ")),
+            text_or_dash(&Vec::from_iter(access.into_iter().chain(routes::notes(found, clock))).join("; ")),
         ];
         width.cells(normal, || {
             let renewal = certificate.renew_at_unix_ms.map(|at| clock.date(Timestamp(at)));

@@ -1,7 +1,9 @@
 //! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`deploy`].
 
 mod checkouts;
+mod commits;
 pub mod deployed;
+mod earlier_routes;
 mod earlier_volumes;
 pub mod local_data;
 mod older_servers;
@@ -47,7 +49,8 @@ pub use projects::{deploy, orphan_warning, prepare, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let ownership = Ownership { is_atomic: args.atomic, ..Ownership::from(&args.manifests) };
-    let input = manifests::read_named(global, args.manifests)?;
+    let mut input = manifests::read_named(global, args.manifests)?;
+    input.consent = args.consent;
     let client = &mut connect(global).await?;
     if !args.dry_run {
         return deploy(

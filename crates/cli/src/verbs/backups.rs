@@ -87,7 +87,8 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             change(client, Change::CancelRestores(BackupSubjects { subjects })).await?;
             say("no restore of these volumes is pending now");
         }
-        BackupVerb::Rm { ids } => {
+        BackupVerb::Rm { ids, consent } => {
+            super::confirm::confirm_deletion(consent, "backup", &ids)?;
             change(client, Change::Remove(v1::BackupIds { ids })).await?;
             say("deleted; the space is free within two days");
         }

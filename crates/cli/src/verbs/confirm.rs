@@ -1,8 +1,11 @@
 //! The question before a command carries out its plan.
 
-use std::io::{IsTerminal as _, stdin};
+use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+
+use client::text::one_line;
 
 use crate::{
+    args::Consent,
     exit::{Failure, OrFail as _},
     output::report,
 };
@@ -11,11 +14,45 @@ use crate::{
 pub(super) fn confirm() -> Result<(), Failure> {
     let mut answer = String::new();
     if stdin().is_terminal() {
-        report("Continue? [y/N] ");
+        prompt("Continue? [y/N] ");
         stdin().read_line(&mut answer).or_fail("the answer cannot be read")?;
     }
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::new("nothing was changed").help("--yes carries out this plan")),
+    }
+}
+
+/// Whether a person can answer questions, and has not declined them.
+pub(super) fn is_asked(consent: Consent) -> bool {
+    !consent.yes && stdin().is_terminal()
+}
+
+/// States a danger on a terminal, and fails unless the user accepts it. Scripts go on without a question.
+pub(super) fn confirm_danger(consent: Consent, danger: &str) -> Result<(), Failure> {
+    if !is_asked(consent) {
+        return Ok(());
+    }
+    prompt(&format!("{}\n", one_line(danger)));
+    confirm()
+}
+
+/// Like [`confirm_danger`], unless there is nothing to delete.
+pub(super) fn confirm_deletion(
+    consent: Consent,
+    kind: &str,
+    names: impl IntoIterator<Item = impl ToString>,
+) -> Result<(), Failure> {
+    match Vec::from_iter(names.into_iter().map(|name| name.to_string())).join(", ").as_str() {
+        "" => Ok(()),
+        names => confirm_danger(consent, &format!("This deletes the data of {kind} {names}.")),
+    }
+}
+
+/// Shows a text on the terminal, also if standard error goes to a file.
+fn prompt(text: &str) {
+    let directly = || std::fs::File::options().write(true).open("/dev/tty")?.write_all(text.as_bytes());
+    if stderr().is_terminal() || directly().is_err() {
+        report(text);
     }
 }

@@ -13,6 +13,7 @@ mod convert;
 mod cp;
 mod delete;
 mod describe;
+mod destination;
 pub mod dev;
 mod diff;
 mod edit;
@@ -64,6 +65,7 @@ use crate::{
 /// Runs a command of a user. Commands that read manifests connect after reading them, so that errors in
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
+    destination::announce(global);
     if matches!(verb, Verb::Run(_)) {
         // The output belongs to the command.
         be_quiet();

@@ -66,7 +66,15 @@ async fn status(client: &mut Client, settings: &ProxySettings, output: &Output) 
             Table::new(&["NODE", "ADDRESS", "LISTENING", "PROBLEM"], rows).to_string()
         }
     };
-    print(&output.render(&view, || format!("{}\n{proxies}", text(&view.settings)))?)
+    print(&output.render(&view, || format!("{}\n{proxies}", text(&view.settings)))?)?;
+    let sources = Vec::from_iter(view.proxies.iter().filter_map(|proxy| Some(proxy.source?.to_string())));
+    if !sources.is_empty() && !output.is_data() {
+        eprint(&format!(
+            "note: the proxies call replicas from {}; programs can trust X-Forwarded-For from there\n",
+            sources.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 async fn configure(client: &mut Client, known: ProxySettings, wanted: ConfigureProxy) -> Result<(), Failure> {

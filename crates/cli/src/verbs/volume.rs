@@ -18,6 +18,7 @@ use crate::{
     args::{Global, Volume, target::Target},
     connect::connect,
     exit::{Code, Failure},
+    verbs::confirm::confirm_deletion,
 };
 pub(super) use copies::remove_volume;
 use show::{show_details, show_list};
@@ -79,16 +80,18 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let (key, _) = find_any(client, global, &name).await?;
             copies::adopt(client, &key, copy).await?;
         }
-        Volume::Rm { names, copy: Some(copy) } => {
+        Volume::Rm { names, copy: Some(copy), consent } => {
             let [name] = names.as_slice() else {
                 return Err(Failure::new("--copy belongs to one volume").help("name only that volume"));
             };
             let (key, _) = find_any(client, global, name).await?;
+            confirm_deletion(consent, &format!("copy {copy} of volume"), [&key])?;
             copies::remove_copy(client, &key, copy).await?;
         }
-        Volume::Rm { names, copy: None } => {
+        Volume::Rm { names, copy: None, consent } => {
             for name in names {
                 let found = find(client, global, &name).await?;
+                confirm_deletion(consent, "volume", [&found.volume.key])?;
                 copies::remove_volume(client, &found).await?;
             }
         }

@@ -75,6 +75,7 @@ fn store(known: &mut Inventory, declaration: Declaration) {
                 resumes: false,
                 scripts: None,
                 last_release: None,
+                replaced_exposure: None,
             };
             known.services.insert(key, service);
         }

@@ -27,10 +27,17 @@ pub fn notes(found: &RouteView, clock: &Clock) -> Vec<String> {
     let notes = [
         found.is_preview.then(|| "preview".to_owned()),
         found.route.redirect.as_ref().map(|to| format!("redirects to {to}")),
+        super::condition(&found.route).map(|rule| format!("only for {rule}")),
+        found.route.closed.then(|| "closed".to_owned()),
+        earlier_guards(found),
         found.is_in_maintenance.then(|| "maintenance".to_owned()),
         pending(found),
     ];
     notes.into_iter().flatten().chain(problems(found, clock)).collect()
+}
+
+pub fn earlier_guards(found: &RouteView) -> Option<String> {
+    found.has_earlier_guards.then(|| "keeps its earlier guards until a deploy succeeds".to_owned())
 }
 
 /// Describes the step that a route waits for, and that needs no help of a user.

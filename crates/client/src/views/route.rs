@@ -28,6 +28,9 @@ pub struct Route {
     pub certificate: Certificate,
     pub pending_nodes: Vec<String>,
     pub problem: Option<String>,
+    pub rule: Option<String>,
+    /// The clients that can use the route, in words.
+    pub access: Option<String>,
 }
 
 pub fn route(found: &RouteView) -> Route {
@@ -44,6 +47,8 @@ pub fn route(found: &RouteView) -> Route {
         certificate: certificate(&found.certificate),
         pending_nodes: found.pending_nodes.clone(),
         problem: found.problem.clone(),
+        rule: found.route.rule.as_ref().map(ToString::to_string),
+        access: found.access.clone(),
     }
 }
 
@@ -132,12 +137,15 @@ pub struct Proxy {
     /// `None` if the agent has not answered.
     pub listening: Option<bool>,
     pub problem: Option<String>,
+    /// The address from which it calls replicas.
+    pub source: Option<Ipv4Addr>,
 }
 
 pub fn proxy_status(settings: &model::ProxySettings, proxies: &[v1::NodeProxy]) -> ProxyStatus {
     let proxy = |found: &v1::NodeProxy| Proxy {
         node: found.node_name.clone(),
         address: found.address_ipv4.into(),
+        source: found.source_ipv4.map(Ipv4Addr::from),
         listening: (!found.is_unknown).then_some(found.is_listening),
         problem: found.problem.clone(),
     };

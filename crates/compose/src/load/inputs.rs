@@ -34,6 +34,7 @@ pub(super) struct Inputs {
     /// The Compose files. Never empty.
     pub(super) paths: Vec<PathBuf>,
     pub(super) directory: PathBuf,
+    pub(super) env_files: Vec<PathBuf>,
     pub(super) variables: Variables,
 }
 
@@ -79,7 +80,11 @@ impl Inputs {
             variables.add_dot_env(&directory, context);
         }
         context.check()?;
-        Ok(Inputs { paths, directory, variables })
+        let is_file =
+            |path: &PathBuf| request.files.metadata(path).is_ok_and(|found| found.kind == FileKind::File);
+        let dot_env = uses_dot_env.then(|| directory.join(".env")).filter(is_file);
+        let env_files = env_files.into_iter().map(|(path, _)| path).chain(dot_env).collect();
+        Ok(Inputs { paths, directory, env_files, variables })
     }
 
     /// Returns the documents of all files, in the order of merging.

@@ -25,8 +25,8 @@ const EXTENDED_LISTS: [&str; 8] = [
 ];
 
 /// The fields whose scalars are texts even if they look like numbers or booleans.
-const TEXTS: [&str; 9] =
-    ["env", "command", "args", "headers", "nodes", "sysctls", "groups", "key", "aliases"];
+const TEXTS: [&str; 10] =
+    ["env", "command", "args", "headers", "requestHeaders", "nodes", "sysctls", "groups", "key", "aliases"];
 
 /// Removes the maps with `x-wharf.skip`, and the keys that `x-wharf.ignore` lists. Invalid uses of both stay in the
 /// tree, where the check of keys finds them.
@@ -67,7 +67,7 @@ fn remove(node: &mut Node, path: &[&str]) {
 
 /// Merges the fields of manifests in the `x-wharf` of a service into its spec, or into its sidecar.
 pub(super) fn merge<'a>(service: Field<'a>, spec: &mut Draft<'a>) {
-    for field in service.map(KEY).filter(|field| field.key != "as") {
+    for field in service.map(KEY).filter(|field| !["as", "routeSettings"].contains(&field.key)) {
         if let Some(variable) = credentials::evident_within(field.node).first() {
             let message = format!("viewers can read the value of `{}` in `{KEY}`", variable.name);
             field.warn_at_key(message, "use the variable in `environment`, whose values go into a secret");
@@ -83,7 +83,7 @@ pub(super) fn merge<'a>(service: Field<'a>, spec: &mut Draft<'a>) {
     }
 }
 
-fn merge_value<'a>(field: Field<'a>, mut at: Steps, spec: &mut Draft<'a>) {
+pub(super) fn merge_value<'a>(field: Field<'a>, mut at: Steps, spec: &mut Draft<'a>) {
     at.push(field.key.to_owned());
     // A variable or a probe has one source, so those of the translation must not stay beside the new one.
     let is_whole = at.len() > 1 && ["env", "commandValues", "health"].contains(&at[0].as_str());

@@ -4,7 +4,7 @@ use model::node::is_label_name;
 
 use super::draft::Draft;
 use super::field::Field;
-use super::{credentials, traefik};
+use super::{credentials, other_proxies, traefik};
 
 /// Limit of the characters of a label in manifests. Longer values become annotations.
 const MAX_LABEL: usize = 253;
@@ -16,7 +16,7 @@ pub(super) fn translate<'a>(service: Field<'a>, document: &mut Draft<'a>) {
         if is_label && traefik::is_label(key) {
             continue;
         }
-        if key == "caddy" || key.starts_with("caddy.") || key.starts_with("caddy_") {
+        if other_proxies::is_caddy_label(key) {
             let help = "write `x-wharf: { routes: [{ host: shop.example.com, port: 8080 }] }`";
             label.warn_at_key(
                 format!("`{key}` is left out: wharf's proxy does not read Caddy's labels"),

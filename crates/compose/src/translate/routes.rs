@@ -1,11 +1,11 @@
-//! The ports that routes need, whether these come from Traefik's labels or from `x-wharf`.
+//! The settings and the ports of routes, whether these come from Traefik's labels or from `x-wharf`.
 
 use serde_json::Value as Json;
 
 use super::draft::Draft;
 use super::field::Field;
-use super::ports;
 use super::workloads::Workload;
+use super::{extension, ports};
 
 /// The default ports of wharf's proxy.
 const PROXY_PORTS: [u16; 2] = [80, 443];
@@ -20,6 +20,61 @@ fn entry_of<'a>(workload: &Workload<'a>, port: &Json) -> Field<'a> {
     workload.owner.list("ports").find(is_it).unwrap_or(workload.owner)
 }
 
+/// Whether a route lets everybody reach the replicas.
+pub(super) fn is_open(route: &Json) -> bool {
+    ["basicAuth", "forwardAuth", "allowFrom", "redirect", "closed"].iter().all(|key| route[key].is_null())
+}
+
+/// Returns the maps of `x-wharf.routeSettings`, which is one map or a list of them.
+pub(super) fn settings<'a>(workload: &Workload<'a>) -> Vec<Field<'a>> {
+    match workload.owner.get("x-wharf.routeSettings") {
+        Some(list) if list.node.is_list() => list.items().collect(),
+        single => single.into_iter().collect(),
+    }
+}
+
+/// Merges each map of [`settings`] into the routes that have its `host` and `path`.
+pub(super) fn apply_settings<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
+    const SELECTORS: [&str; 2] = ["host", "path"];
+    for one in settings(workload) {
+        let is_selected =
+            |route: &Json| SELECTORS.iter().all(|key| one.text_at(key).is_none_or(|text| route[key] == text));
+        let selected = Vec::from_iter(
+            spec.list("routes").iter().cloned().enumerate().filter(|(_, route)| is_selected(route)),
+        );
+        if selected.is_empty() {
+            one.refuse_key(
+                "no route of this service matches",
+                "`wharf convert` prints the `host` and `path` of all routes",
+            );
+        }
+        for guard in ["allowFrom", "basicAuth"].into_iter().filter_map(|key| one.get(key)) {
+            if selected.iter().any(|(_, route)| route[guard.key] != selected[0].1[guard.key]) {
+                guard.refuse_key(
+                    format!("this would replace the different `{}` of several routes", guard.key),
+                    "select one route, for example with `path: /`",
+                );
+            }
+        }
+        for (index, route) in selected {
+            let at = vec!["routes".to_owned(), index.to_string()];
+            for field in one.entries().filter(|field| !SELECTORS.contains(&field.key)) {
+                let dependent: &[&str] = match field.key {
+                    "port" => &["imagePort"],
+                    "basicAuth" if field.node.is_null() => &["userHeader", "passAuthorization"],
+                    // A part of this setting concerns only the routes that have the rest.
+                    "forwardAuth" if route["forwardAuth"].is_null() && field.get("service").is_none() => {
+                        continue;
+                    }
+                    _ => &[],
+                };
+                dependent.iter().for_each(|key| spec.remove(&[&at[..], &[key.to_string()]].concat()));
+                extension::merge_value(field, at.clone(), spec);
+            }
+        }
+    }
+}
+
 /// Declares the ports of the routes, and leaves the ports 80 and 443 of the nodes to the proxy.
 pub(super) fn complete<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
     let origin = workload.owner.get("x-wharf.routes").unwrap_or(workload.owner);
@@ -31,7 +86,10 @@ pub(super) fn complete<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
         match (route["port"].as_u64().and_then(|port| u16::try_from(port).ok()), &web_port) {
             (Some(port), _) => ports::ensure(port, origin, spec),
             (None, Some(web))
-                if route.is_object() && route["port"].is_null() && route["redirect"].is_null() =>
+                if route.is_object()
+                    && route["port"].is_null()
+                    && route["redirect"].is_null()
+                    && route["closed"] != true =>
             {
                 let at = ["routes", &index.to_string(), "port"].map(str::to_owned);
                 spec.put(at.to_vec(), Draft::of(web["name"].clone(), origin));

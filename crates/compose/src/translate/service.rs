@@ -15,7 +15,8 @@ use super::traefik::Traefik;
 use super::value_sets::ValueSets;
 use super::workloads::{Mode, Workload, changes_network};
 use super::{
-    Context, container, docker_socket, extension, health, labels, lifecycle, mounts, names, networks, routes,
+    Context, container, docker_socket, extension, health, labels, lifecycle, mounts, names, networks,
+    other_proxies, routes,
 };
 
 /// The decisions that concern several workloads.
@@ -26,7 +27,8 @@ pub(super) struct Assembler<'a> {
     pub(super) sets: ValueSets,
     published: Published<'a>,
     aliases: Aliases<'a>,
-    traefik: Traefik<'a>,
+    pub(super) traefik: Traefik<'a>,
+    unpruned: Field<'a>,
 }
 
 /// One service of the project as a container.
@@ -55,7 +57,8 @@ impl<'a> Assembler<'a> {
             sets,
             published: Published::of(context.root),
             aliases: Aliases::default(),
-            traefik: Traefik::of(unpruned),
+            traefik: Traefik::of(context, unpruned),
+            unpruned,
         }
     }
 
@@ -110,6 +113,8 @@ impl<'a> Assembler<'a> {
             spec.remove(&["dependsOnStart".to_owned()]);
             spec.remove(&["dependsOnOptional".to_owned()]);
         }
+        routes::apply_settings(workload, &mut spec);
+        other_proxies::report(self.unpruned, workload, &spec);
         routes::complete(workload, &mut spec);
         lifecycle::keep_stated_order(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);

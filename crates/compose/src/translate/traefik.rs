@@ -1,32 +1,49 @@
 //! Traefik's labels as routes.
 //!
-//! A router that cannot be translated is left out with a warning, which closes its URLs. If it restricts access, it is
-//! an error instead, because another route could serve the same URLs without the restriction.
+//! Invariant: no request gets further than under Traefik, or to another service. A router that is left out would pass
+//! its requests on to the next one. So all routers of a host are translated together, with their rules and priorities,
+//! and one that cannot work becomes a closed route. A restriction without a translation is an error.
 //!
-//! Source: the reference of Traefik's Docker provider, versions 1.7, 2.11 and 3. Start reading at [`Traefik::translate`].
+//! Source: the reference of Traefik's Docker provider, versions 1.7, 2.11 and 3. `tests/proxies/traefik.py` compares the
+//! result with that program. Start reading at [`Traefik::of`], then at [`hosts::routes`].
 
+mod hosts;
+mod route;
+
+mod effects;
 mod middlewares;
 mod routers;
 mod rule;
+
+pub(super) mod files;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{HostName, ValueSetKind};
-use serde_json::{Value as Json, json};
+use model::{HostName, route_rule::Rule};
 
 use super::draft::Draft;
 use super::field::Field;
 use super::value_sets::ValueSets;
 use super::workloads::Workload;
-use super::{Context, names};
-use middlewares::{Effects, Middlewares};
+use super::{Context, routes::is_open};
+use hosts::Planned;
+use middlewares::Middlewares;
 use routers::Router;
 use settings::Settings;
+
+pub use route::{HASHES_SUFFIX, USERS_SUFFIX};
 
 const OWN_ROUTES: &str = "write `x-wharf: { routes: [{ host: shop.example.com, port: 8080 }] }` in the routed service; \
                           these replace all its labels, so repeat each restriction as `basicAuth`, `forwardAuth` or \
                           `allowFrom`";
+
+const NAME_FILES: &str =
+    "name Traefik's configuration files at the top level: `x-wharf: { traefik: [traefik.yml, dynamic.yml] }`";
+
+/// Limit of the hosts times the bytes of all rules, because each rule is read for each host.
+const MAX_WORK: usize = 5_000_000;
+const MAX_ROUTES: usize = 2_000;
 
 /// A label whose key is in lower case, and without the parts that have been matched.
 #[derive(Clone)]
@@ -48,8 +65,7 @@ fn labels_of<'a>(service: Field<'a>) -> Vec<Label<'a>> {
     };
     let labels: Vec<Label<'_>> =
         service.map("labels").chain(service.map("deploy.labels")).filter_map(label).collect();
-    let is_disabled =
-        labels.iter().any(|label| label.key == "enable" && label.value.eq_ignore_ascii_case("false"));
+    let is_disabled = labels.iter().any(|label| label.key == "enable" && !settings::is_true(label.value));
     if is_disabled { Vec::new() } else { labels }
 }
 
@@ -69,32 +85,110 @@ fn split_list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// The labels and settings that apply across services.
+fn has_own_routes(service: Field<'_>) -> bool {
+    service.map("x-wharf").any(|field| field.key == "routes")
+}
+
+/// The routers of all services, and the routes that result from them.
 pub(super) struct Traefik<'a> {
     settings: Settings<'a>,
     middlewares: Middlewares<'a>,
-    /// The hosts that a router of any service offers with HTTPS. A host has one setting in wharf.
-    secure_hosts: BTreeSet<String>,
-}
-
-/// A route, with the properties that choose between two routers for the same URL.
-struct Candidate<'a> {
-    rank: (bool, bool),
-    route: Json,
-    field: Field<'a>,
+    routers: Vec<Router<'a>>,
+    planned: Vec<Planned<'a>>,
 }
 
 impl<'a> Traefik<'a> {
-    pub(super) fn of(root: Field<'a>) -> Traefik<'a> {
-        let labels: Vec<Vec<Label<'a>>> = root.map("services").map(labels_of).collect();
-        let routers =
-            labels.iter().flat_map(|labels| routers::read(labels).0).filter(|router| !router.is_plain());
-        let secure_hosts = routers
-            .filter_map(|router| router.matches.ok())
-            .flatten()
-            .filter_map(|found| found.host)
-            .collect();
-        Traefik { settings: Settings::of(root), middlewares: Middlewares::of(&labels.concat()), secure_hosts }
+    /// `unpruned` also has the services that are left out.
+    pub(super) fn of(context: &'a Context<'a>, unpruned: Field<'a>) -> Traefik<'a> {
+        let settings = Settings::of(&context.traefik_files);
+        let of_files = context.traefik_files.labels();
+        // The labels of a service that is not deployed need no messages.
+        let as_deployed = |service: Field<'a>| {
+            context
+                .root
+                .map("services")
+                .find(|kept| kept.key == service.key)
+                .unwrap_or(service.with_report_of(context.inactive))
+        };
+        let services = unpruned.map("services").map(as_deployed);
+        let labelled = Vec::from_iter(services.map(|service| (service, labels_of(service))));
+        let all_labels = Vec::from_iter(unpruned.map("services").flat_map(labels_of));
+        let middlewares = Middlewares::of(&all_labels, &of_files);
+        let routers = routers::read_all(context, &labelled, &of_files, &settings);
+        let mut traefik = Traefik { settings, middlewares, routers, planned: Vec::new() };
+        traefik.planned = traefik.plan(context);
+        traefik
+    }
+
+    fn plan(&self, context: &Context<'a>) -> Vec<Planned<'a>> {
+        let current = || self.routers.iter().filter(|router| !router.is_replaced);
+        let hosts = BTreeSet::from_iter(current().flat_map(|router| &router.hosts));
+        let is_affordable =
+            hosts.len() * self.routers.iter().map(|router| router.rule.len() + 1).sum::<usize>() <= MAX_WORK;
+        let routes =
+            hosts.iter().filter(|_| is_affordable).flat_map(|host| hosts::routes(context, self, host));
+        let planned = Vec::from_iter(routes.take(MAX_ROUTES + 1));
+        if !is_affordable || planned.len() > MAX_ROUTES {
+            self.routers[0]
+                .field
+                .refuse("the project has too many routers and hosts", "split it into several projects");
+            return Vec::new();
+        }
+        current().filter(|router| router.backend.is_ok()).for_each(|router| self.check_host(router, &hosts));
+        let mut served = planned.iter().map(|route| &self.routers[route.router]);
+        let Some(first) = served.clone().next() else { return planned };
+        // Deployed projects can have such labels and no routes, and their next deploy must not publish them.
+        let asks_for_routes =
+            |service: Field<'a>| has_own_routes(service) || service.get("x-wharf.routeSettings").is_some();
+        if !served.any(|router| router.backend.is_ok() && rule::is_plain(&router.rule))
+            && !context.root.map("services").any(asks_for_routes)
+        {
+            first.field.warn(
+                "the project gets no routes, because no router leads to it by hosts and paths alone",
+                "to publish it with these routers, add `x-wharf: { routeSettings: {} }` to the service",
+            );
+            return Vec::new();
+        }
+        self.settings.check(first.field);
+        planned
+    }
+
+    /// Returns the hosts that the labels of deployed services name, and that get no route.
+    pub(super) fn closed_hosts(&self) -> BTreeSet<HostName> {
+        let deployed =
+            self.routers.iter().filter(|router| router.defined_in.is_some() && !router.is_replaced);
+        let is_closed = |host: &&HostName| self.planned.iter().all(|route| route.host != **host);
+        deployed.flat_map(|router| &router.hosts).filter(is_closed).cloned().collect()
+    }
+
+    /// Reports a router that applies to none of the hosts.
+    fn check_host(&self, router: &Router<'a>, hosts: &BTreeSet<&HostName>) {
+        let applies = |host: &&HostName| {
+            rule::for_host(&router.rule, host.as_str()).is_ok_and(|found| found.rule != Rule::NEVER)
+        };
+        let reason = match rule::for_host(&router.rule, "") {
+            _ if router.rule.is_empty() => "it has no rule".to_owned(),
+            Err(error) => format!("its rule has an error: {error}"),
+            Ok(_) if hosts.iter().any(applies) => {
+                let is_open_ended =
+                    router.hosts.is_empty() || router.rule.to_ascii_lowercase().contains("hostregexp(");
+                if is_open_ended && !self.middlewares.effects(router).redirects_to_https {
+                    router.field.warn(
+                        "the router gets requests only for the names in the `Host` rules of the project",
+                        "add other names to its rule with `Host`",
+                    );
+                }
+                return;
+            }
+            Ok(_) => "its rule has no valid host name".to_owned(),
+        };
+        match self.middlewares.guard(router) {
+            Some(_) => router.field.refuse(
+                format!("the router restricts access, and cannot become a route: {reason}"),
+                OWN_ROUTES,
+            ),
+            None => router.field.warn(format!("the router does not become a route: {reason}"), OWN_ROUTES),
+        }
     }
 
     /// Adds the routes of a workload, unless `x-wharf` states them.
@@ -105,193 +199,47 @@ impl<'a> Traefik<'a> {
         sets: &mut ValueSets,
         spec: &mut Draft<'a>,
     ) {
-        if workload.owner.map("x-wharf").any(|field| field.key == "routes") {
+        if has_own_routes(workload.owner) {
             return self.warn_about_lost_guards(workload);
         }
-        let mut routes: BTreeMap<String, Candidate<'a>> = BTreeMap::new();
-        for member in workload.members() {
-            for router in self.routers_of(member) {
-                for candidate in self.routes_of(context, &router, sets, spec) {
-                    let url = format!("{}{}", candidate.route["host"], candidate.route["path"]);
-                    let Some(other) = routes.remove(&url) else {
-                        routes.insert(url, candidate);
-                        continue;
-                    };
-                    let (kept, lost) =
-                        if candidate.rank > other.rank { (candidate, other) } else { (other, candidate) };
-                    // The usual pair of routers for HTTP and HTTPS needs no message.
-                    if lost.rank.1 == kept.rank.1 && lost.route != kept.route {
-                        lost.field.warn(
-                            "the router is left out, because another one has the same host and path",
-                            "",
-                        );
-                    }
-                    routes.insert(url, kept);
-                }
-            }
+        for planned in self.planned.iter().filter(|planned| planned.workload == workload.name) {
+            let router = &self.routers[planned.router];
+            let route = route::Writer { context, workload, settings: &self.settings, router, planned }
+                .route(sets, spec);
+            spec.add("routes", route, router.field);
         }
-        routes.into_values().for_each(|candidate| spec.add("routes", candidate.route, candidate.field));
     }
 
     /// Reports the restrictions of routers whose URLs get a route without any.
     fn warn_about_lost_guards(&self, workload: &Workload<'a>) {
-        let is_open = |route: Field<'a>| {
-            ["basicAuth", "forwardAuth", "allowFrom", "redirect"].iter().all(|key| route.get(key).is_none())
-        };
         let path = |route: &Field<'a>| route.text_at("path").unwrap_or_default().trim_end_matches('/');
         let routes = || workload.owner.list("x-wharf.routes");
-        let is_exposed = |found: &rule::Match| {
-            let of_host =
-                routes().filter(|it| found.host.is_none() || it.text_at("host") == found.host.as_deref());
-            of_host
-                .filter(|it| found.path.starts_with(path(it)))
-                .max_by_key(|it| path(it).len())
-                .is_some_and(is_open)
+        let is_exposed_at = |router: &Router<'a>, host: &str| {
+            // A route for another host leads to the same program.
+            let named = router.hosts.iter().find(|named| named.as_str() == host);
+            let is_renamed = routes()
+                .all(|route| router.hosts.iter().all(|named| route.text_at("host") != Some(named.as_str())));
+            let meant = named.or(router.hosts.first().filter(|_| is_renamed)).map_or(host, HostName::as_str);
+            let rule = rule::for_host(&router.rule, meant).map_or(Rule::ALWAYS, |found| found.rule);
+            rule.alternatives().iter().map(rule::path_of).any(|guarded| {
+                let covering = routes()
+                    .filter(|route| route.text_at("host") == Some(host) && guarded.starts_with(path(route)));
+                covering
+                    .max_by_key(|route| path(route).len())
+                    .is_some_and(|route| is_open(&route.node.to_json()))
+            })
         };
-        let routers = workload.members().flat_map(|member| routers::read(&labels_of(member)).0);
-        let exposed = routers.filter(|router| match &router.matches {
-            Ok(matches) => matches.iter().any(is_exposed),
-            Err(_) => routes().any(is_open),
+        let own = self.routers.iter().filter(|router| router.defined_in.as_ref() == Some(&workload.name));
+        let exposed = own.filter(|router| {
+            routes().filter_map(|route| route.text_at("host")).any(|host| is_exposed_at(router, host))
         });
-        for guard in exposed.filter_map(|router| self.middlewares.guard(&router)) {
+        let global = self.settings.global_guards().next().map(|option| option.field);
+        for guard in exposed.filter_map(|router| self.middlewares.guard(router).or(global)) {
             guard.warn(
                 "everybody has access without this restriction, because `x-wharf.routes` replaces all labels",
-                "add `basicAuth`, `forwardAuth` or `allowFrom` to the route; if it should be public, remove the label",
+                "write `routeSettings` to change single settings, or add `basicAuth`, `forwardAuth` or `allowFrom` to \
+                 the route; if it should be public, remove the label",
             );
         }
     }
-
-    /// Returns the routers of a service, with the restrictions of Traefik's own settings.
-    fn routers_of(&self, service: Field<'a>) -> Vec<Router<'a>> {
-        let labels = labels_of(service);
-        let (mut routers, unused) = routers::read(&labels);
-        if let Some(first) = routers.first() {
-            self.settings.check();
-            if let Some(reason) = self.settings.ignores(service, &labels) {
-                first.field.warn(format!("as under Traefik, the service gets no route: {reason}"), "");
-                return Vec::new();
-            }
-        }
-        for Label { field, .. } in unused {
-            let help = "wharf's proxy serves HTTP by hosts and paths; `ports` publishes other protocols";
-            field.warn_at_key(format!("`{}` is ignored: routes have no such setting", field.key), help);
-        }
-        routers
-            .iter_mut()
-            .filter(|router| router.matches.is_ok())
-            .for_each(|router| self.settings.apply(router));
-        routers
-    }
-
-    fn routes_of(
-        &self,
-        context: &Context<'a>,
-        router: &Router<'a>,
-        sets: &mut ValueSets,
-        spec: &Draft<'a>,
-    ) -> Vec<Candidate<'a>> {
-        let effects = self.middlewares.effects(router);
-        let leave_out = |reason: &str| match effects.restricts() {
-            true => router.field.refuse(
-                format!("the router restricts access, and cannot become a route: {reason}"),
-                OWN_ROUTES,
-            ),
-            false => router.field.warn(format!("the router does not become a route: {reason}"), OWN_ROUTES),
-        };
-        let matches = match &router.matches {
-            Ok(matches) => matches,
-            Err(reason) => {
-                leave_out(reason);
-                return Vec::new();
-            }
-        };
-        router.check_entry_points();
-        let mut candidates = Vec::new();
-        for found in matches {
-            let Some(host) = found.host.as_deref().and_then(|host| HostName::new(host).ok()) else {
-                leave_out("its rule has no valid host name");
-                continue;
-            };
-            let path = Some(found.path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/");
-            if found.is_exact {
-                router.field.warn(format!("the route also serves the paths below `{path}`"), "");
-            }
-            let mut route = router.backend.clone();
-            route["host"] = host.as_str().into();
-            route["path"] = path.into();
-            if route["port"].is_null() {
-                route["port"] = default_port(router.field, spec).into();
-            }
-            if !found.host.as_ref().is_some_and(|host| self.secure_hosts.contains(host))
-                && !effects.redirects_to_https
-            {
-                route["tls"] = "none".into();
-            }
-            effects.apply(found, router.field, &mut route);
-            if let Some(secret) = login_secret(context, &effects, sets) {
-                route["basicAuth"] = json!({ "secret": secret });
-            }
-            if let Some(gate) = &effects.gate {
-                match forward_auth(context, gate.value, &effects.identity) {
-                    Some(auth) => route["forwardAuth"] = auth,
-                    None => gate.field.refuse(
-                        "the address has to be `http://SERVICE:PORT/PATH`, with a service of this project",
-                        OWN_ROUTES,
-                    ),
-                }
-            }
-            let is_restricted = effects.restricts() || !found.clients.is_empty();
-            candidates.push(Candidate {
-                rank: (is_restricted, !router.is_plain()),
-                route,
-                field: router.field,
-            });
-        }
-        candidates
-    }
-}
-
-fn forward_auth(context: &Context<'_>, url: &str, headers: &[&str]) -> Option<Json> {
-    let rest = url.strip_prefix("http://")?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
-    let is_meant =
-        |service: Field<'_>| service.key == host || service.text_at("container_name") == Some(host);
-    let asked = context.workloads.all.iter().find(|workload| workload.members().any(is_meant))?;
-    let (port, path) = (port.parse::<u16>().ok()?, format!("/{}", path.trim_start_matches('/')));
-    Some(json!({ "service": asked.name.as_str(), "port": port, "path": path, "headers": headers }))
-}
-
-/// Traefik uses the lowest port of a container, which can also be one that only the image declares.
-fn default_port(router: Field<'_>, spec: &Draft<'_>) -> u64 {
-    let known = spec
-        .list("ports")
-        .iter()
-        .filter(|port| port["protocol"] == "tcp")
-        .filter_map(|port| port["port"].as_u64());
-    known.min().unwrap_or_else(|| {
-        router.warn(
-            "the route leads to the port 80, because the file names no port",
-            "name the program's port in `expose`",
-        );
-        80
-    })
-}
-
-/// Declares the secret with the users of a route. Traefik's labels have only hashes, which wharf does not accept.
-fn login_secret(context: &Context<'_>, effects: &Effects<'_>, sets: &mut ValueSets) -> Option<String> {
-    let (middleware, field) = effects.login.as_ref()?;
-    let wanted = names::label_or_unnamed(&format!("{middleware}-users"));
-    let name = sets.name(ValueSetKind::Secret, &format!("users of {middleware}"), wanted.as_str());
-    sets.declare(ValueSetKind::Secret, &name, None, *field, "");
-    field.warn_at_key(
-        format!(
-            "the route takes its users from the secret `{name}`, because wharf cannot use hashes of passwords"
-        ),
-        format!(
-            "pass lines of `user:password` to `wharf secret set {}/{name}` before the first apply",
-            context.namespace
-        ),
-    );
-    Some(name.to_string())
 }

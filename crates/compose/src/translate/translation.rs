@@ -14,6 +14,12 @@ pub struct Translation {
     pub name: String,
     pub names: crate::ContainerNames,
     pub directory: PathBuf,
+    /// The Compose files, and the files with their variables.
+    pub files: Vec<PathBuf>,
+    /// The entry of `x-wharf.contexts` that has chosen the files.
+    pub context: Option<String>,
+    /// See [`crate::Project::wrong_context`].
+    pub wrong_context: Option<Problem>,
     pub namespace: Name,
     /// Configs and secrets first, then services and jobs in the order of the files.
     pub objects: Vec<Declaration>,
@@ -21,6 +27,8 @@ pub struct Translation {
     pub warnings: Vec<Problem>,
     /// Parts of a valid project that cannot work on any node. The objects may be printed or deleted, but not applied.
     pub obstacles: Vec<Problem>,
+    /// The hosts that Traefik's labels name, and that get no route from them.
+    pub closed_hosts: Vec<model::HostName>,
     /// The images to build and push before the objects are applied. Each image occurs once.
     pub builds: Vec<Build>,
     /// The folders that became volumes.

@@ -22,6 +22,16 @@ pub fn project_files() -> Memory {
         ("empty/.gitkeep", ""),
         ("app.sqlite", ""),
         ("pg/PG_VERSION", "17"),
+        (
+            "proxy/traefik.toml",
+            "entryPoints.websecure.http.middlewares = ['lan@file']\nproviders.file.directory = '/etc/traefik/conf'",
+        ),
+        ("proxy/conf/lan.yml", "http: {middlewares: {lan: {ipAllowList: {sourceRange: [10.0.0.0/8]}}}}"),
+        (
+            "proxy/conf/staff.yml",
+            "http: {middlewares: {staff: {chain: {middlewares: [pw]}}, pw: {basicAuth: {usersFile: /etc/traefik/users}}}}",
+        ),
+        ("proxy/users", "# staff\r\nada:{SHA}Kzug5zIiQ3NWioakduUxNzyVkco=\r\n"),
     ];
     Memory::of(&texts)
         .with("init/01-users.sh", b"#!/bin/sh\n", 0o755)

@@ -53,6 +53,9 @@ pub fn table<'a>(
                 // A wildcard is no address.
                 @if found.url.contains('*') { strong.long { (text(&found.url)) } }
                 @else { a.name.long href=(found.url) rel="noreferrer" { (text(&found.url)) } }
+                @if let Some(rule) = routes::condition(&found.route) { small { "only for " (text(&rule.to_string())) } }
+                @if let Some(access) = &found.access { small { "open to " (text(access)) } }
+                @if let Some(note) = routes::earlier_guards(found) { small { (note) } }
                 @if let Some(problem) = &found.problem { small { (widgets::message(problem)) } }
             },
             widgets::service_link(&found.service),
@@ -66,6 +69,7 @@ pub fn table<'a>(
 fn state(found: &RouteView, problem: Option<&Problem>) -> Markup {
     let (tone, word) = match found.ready_replicas {
         _ if found.route.redirect.is_some() => (Tone::Neutral, "redirect".to_owned()),
+        _ if found.route.closed => (Tone::Neutral, "closed".to_owned()),
         _ if found.is_in_maintenance => (Tone::Warning, "maintenance".to_owned()),
         0 if found.is_preview => (Tone::Neutral, "no preview".to_owned()),
         0 => (Tone::Bad, "no ready replica".to_owned()),

@@ -28,14 +28,16 @@ pub(crate) fn add_image_volumes(
     }
     let (mut template, mut unknown) = (spec.template.clone(), Vec::new());
     for container in template.sidecars.iter_mut().chain([&mut template.main]) {
-        let Some(declared) = container.image.digest.as_ref().and_then(|it| facts.image_volumes.get(it))
-        else {
+        let Some(declared) = container.image.digest.as_ref().and_then(|it| facts.images.get(it)) else {
             unknown.push(container.image.clone());
             continue;
         };
         let before = running.iter().flat_map(|it| it.containers()).filter(|it| it.name == container.name);
         let before = before.flat_map(|it| &it.mounts).filter(|it| it.volume().is_some_and(is_anonymous));
-        let declared = declared.clone().unwrap_or_else(|| before.map(|it| it.target().to_owned()).collect());
+        let declared = declared
+            .clone()
+            .map(|image| image.volumes)
+            .unwrap_or_else(|| before.map(|it| it.target().to_owned()).collect());
         // Replicas with a volume wait for a lost node, which is not worth a cache.
         let is_kept = |mount: &Mount| spec.replicas <= 1 || !is_expendable(mount.target());
         container.mounts.extend(container.image_volumes(service, &declared).into_iter().filter(is_kept));

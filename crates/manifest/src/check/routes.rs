@@ -1,6 +1,8 @@
 //! Rules of the routes of one service. The servers check conflicts with other services.
 
-use model::{BackendProtocol, HostName, Port, Protocol, Route, RouteTimeouts, ServiceSpec, probe::ProbePort};
+use model::{
+    BackendProtocol, HostName, ImagePort, Port, Protocol, Route, RouteTimeouts, ServiceSpec, probe::ProbePort,
+};
 
 use super::{Violation, repeated};
 use crate::leaf::route::Url;
@@ -27,15 +29,17 @@ pub(super) fn stated(document: &Node) -> Vec<Violation> {
 
 pub(super) fn check(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
     let routes = &spec.routes;
-    let keys = routes.iter().enumerate().map(|(i, route)| (path(i), (&route.host, &route.path)));
-    let message = |(host, path): &(&HostName, &String)| format!("two routes are for `{host}{path}`");
+    let keys = routes.iter().enumerate().map(|(i, route)| {
+        (path(i), (&route.host, &route.path, route.rule.as_ref().map(ToString::to_string)))
+    });
+    let message = |(host, path, _): &(&HostName, &String, _)| format!("two routes are for `{host}{path}`");
     repeated(keys, message, "give one of them another `host` or `path`", violations);
     for (i, route) in routes.iter().enumerate() {
         if route.redirect.is_some() {
             violations.extend(options_of_redirect(i, route));
             violations.extend(redirect_loop(i, routes));
         } else {
-            violations.extend(port(i, route, &spec.template.ports));
+            violations.extend(port(i, route, &spec.template.ports).filter(|_| !route.closed));
             if route.strip_prefix && route.path == "/" {
                 let (message, help) = ("`stripPrefix` needs a `path`", "add one, or remove the line");
                 violations
@@ -46,8 +50,25 @@ pub(super) fn check(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
             let (message, help) = ("the route has both `basicAuth` and `forwardAuth`", "remove one of them");
             violations.push(Violation::new(path(i).at("forwardAuth"), message, help).involving_path(path(i)));
         }
+        violations.extend(options_without_effect(i, route));
         violations.extend(certificate(i, routes));
     }
+}
+
+fn options_without_effect(index: usize, route: &Route) -> impl Iterator<Item = Violation> {
+    let lacking = [
+        ("priority", "rule", route.priority > 0 && route.rule.is_none()),
+        ("userHeader", "basicAuth", route.user_header.is_some() && route.basic_auth.is_none()),
+        ("passAuthorization", "basicAuth", route.pass_authorization && route.basic_auth.is_none()),
+    ];
+    lacking.into_iter().filter(|(_, _, lacks)| *lacks).map(move |(field, needed, _)| {
+        Violation::new(
+            path(index).at(field),
+            format!("`{field}` needs `{needed}`"),
+            "add that, or remove the line",
+        )
+        .involving_path(path(index))
+    })
 }
 
 fn port(index: usize, route: &Route, ports: &[Port]) -> Option<Violation> {
@@ -105,6 +126,14 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         public: _,
         max_errors: _,
         backend_tls,
+        rule: _,
+        priority: _,
+        closed,
+        image_port,
+        rewrites,
+        request_headers,
+        user_header,
+        pass_authorization,
         forward_auth,
     } = route;
     let for_replicas = [
@@ -116,6 +145,12 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         ("stickyCookie", sticky_cookie.is_some()),
         ("compress", *compress),
         ("scheme", *backend_tls),
+        ("closed", *closed),
+        ("imagePort", *image_port != ImagePort::Never),
+        ("rewrites", !rewrites.is_empty()),
+        ("requestHeaders", !request_headers.is_empty()),
+        ("userHeader", user_header.is_some()),
+        ("passAuthorization", *pass_authorization),
         ("forwardAuth", forward_auth.is_some()),
     ];
     for_replicas.into_iter().filter(|(_, is_set)| *is_set).map(move |(field, _)| {
@@ -132,7 +167,9 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
 fn redirect_loop(index: usize, routes: &[Route]) -> Option<Violation> {
     let next = |from: &usize| {
         let Url { host, path } = Url::parse(routes[*from].redirect.as_ref()?).ok()?;
-        routes.iter().position(|route| Some(&route.host) == host.as_ref() && route.path == path)
+        routes.iter().position(|route| {
+            Some(&route.host) == host.as_ref() && route.path == path && route.rule.is_none()
+        })
     };
     let mut visited = std::iter::successors(next(&index), next).take(routes.len());
     visited.any(|visited| visited == index).then(|| {

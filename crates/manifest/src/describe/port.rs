@@ -39,7 +39,7 @@ pub(super) fn port() -> Record<Port> {
         )
         .field(
             "local",
-            "Whether a node publishes the port only for its own replicas, which then see the address of the client.",
+            "Whether a node publishes the port only for its own replicas.",
             BOOLEAN,
             lens!(local),
         );

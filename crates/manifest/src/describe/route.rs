@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BackendProtocol, Bytes, ForwardAuth, HostName, Millis, Name, Route, RouteTimeouts, Tls};
+use model::{
+    BackendProtocol, Bytes, ForwardAuth, HostName, ImagePort, Millis, Name, Rewrite, RewriteKind, Route,
+    RouteTimeouts, Tls,
+};
 
 use super::allow_from::ADDRESSES;
 use super::no_name;
 use super::template::{DAY, HOUR};
 use crate::leaf::amount::{Memory, Span};
 use crate::leaf::route::{
-    COOKIE_NAME, HEADER_VALUE, HOST, IDENTITY_HEADER, PATH_PREFIX, REDIRECT, REQUEST_TARGET,
-    RESERVED_HEADERS, SHARE, TLS_WORD, TOKEN_PATTERN, is_token,
+    COOKIE_NAME, HEADER_VALUE, HOST, IDENTITY_HEADER, PATH_PREFIX, PATTERN, REDIRECT, REQUEST_TARGET,
+    RESERVED_HEADERS, RULE, SHARE, TLS_WORD, TOKEN_PATTERN, is_token,
 };
 use crate::leaf::word::{NAME, PROBE_PORT};
 use crate::leaf::{BOOLEAN, Int, OneOf};
@@ -29,7 +32,7 @@ pub(super) fn routes() -> List<Record<Route>> {
     let placeholder = HostName::new("unnamed.localhost").expect("it is a host name");
     let about = "A host name and path under which the proxies offer the service. The most specific host is chosen first, \
                  then the longest path.";
-    let item = Record::new("Route", about, Route::new(placeholder), with_options(destination()));
+    let item = Record::new("Route", about, Route::new(placeholder), with_rules(with_options(destination())));
     List { item, min: 0, max: Route::MAX_PER_SERVICE }
 }
 
@@ -81,7 +84,8 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
     let users = secret(
         "BasicAuth",
         "The users who may use a route.",
-        "A secret with one key for each user, or a single value with lines of `user:password`.",
+        "A secret with one key for each user, or a single value with lines of `user:password`. A password can be a \
+         hash from `htpasswd`.",
     );
     fields
         .field("headers", "Headers to set in all responses. An empty text removes one.", headers(), lens!(headers))
@@ -123,6 +127,78 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
         .field("accessLog", "Whether requests are recorded for `wharf logs --access`.", BOOLEAN, lens!(access_log))
 }
 
+/// Adds the fields that routers of Traefik need.
+fn with_rules(fields: Fields<Route>) -> Fields<Route> {
+    const IMAGE_PORT: OneOf<ImagePort> =
+        OneOf(&[("never", ImagePort::Never), ("ifLower", ImagePort::IfLower), ("always", ImagePort::Always)]);
+    let priority = Int { min: 0, max: 1 << 53 };
+    let rewrites = List { item: rewrite(), min: 0, max: 32 };
+    fields
+        .optional("rule", "Selects the requests in place of `path`, as in Traefik 3.", RULE, lens!(rule))
+        .field(
+            "priority",
+            "Of the matching routes with a `rule`, the highest is chosen.",
+            priority,
+            lens!(priority),
+        )
+        .field(
+            "closed",
+            "Answers with status 403, unless one of `rewrites` redirects.",
+            BOOLEAN,
+            lens!(closed),
+        )
+        .field(
+            "imagePort",
+            "When the lowest port in the image's `EXPOSE` replaces `port`.",
+            IMAGE_PORT,
+            lens!(image_port),
+        )
+        .field(
+            "rewrites",
+            "Changes of the path and redirects, in this order, after `stripPrefix`.",
+            rewrites,
+            lens!(rewrites),
+        )
+        .field(
+            "requestHeaders",
+            "Headers to set in all requests. An empty text removes one.",
+            headers(),
+            lens!(request_headers),
+        )
+        .optional(
+            "userHeader",
+            "The header in which replicas get the user of `basicAuth`.",
+            IDENTITY_HEADER,
+            lens!(user_header),
+        )
+        .field(
+            "passAuthorization",
+            "Whether replicas get the password of `basicAuth`.",
+            BOOLEAN,
+            lens!(pass_authorization),
+        )
+}
+
+fn rewrite() -> Record<Rewrite> {
+    const KIND: OneOf<RewriteKind> = OneOf(&[
+        ("path", RewriteKind::Path),
+        ("redirect", RewriteKind::Redirect),
+        ("permanentRedirect", RewriteKind::PermanentRedirect),
+    ]);
+    let fields = Fields::<Rewrite>::new()
+        .required(
+            "pattern",
+            "The parts to replace: in the path, or for a redirect in the whole URL.",
+            PATTERN,
+            lens!(pattern),
+        )
+        .required("to", "Their replacement, in which `$1` is the first group.", HEADER_VALUE, lens!(to))
+        .field("kind", "Whether replicas get the new path, or clients the new URL.", KIND, lens!(kind));
+    let default =
+        Rewrite { pattern: "".parse().expect("it is a pattern"), to: String::new(), kind: RewriteKind::Path };
+    Record::new("Rewrite", "A replacement in the path or the URL of a request.", default, fields)
+}
+
 fn forward_auth() -> Record<ForwardAuth> {
     let fields = Fields::<ForwardAuth>::new()
         .required("service", "The service to ask.", NAME, lens!(service))
@@ -134,6 +210,12 @@ fn forward_auth() -> Record<ForwardAuth> {
             "The headers of its answer that replicas get. Clients cannot send them to any route of this service.",
             List { item: IDENTITY_HEADER, min: 0, max: MAX_HEADERS },
             lens!(headers),
+        )
+        .field(
+            "afterRewrites",
+            "It is asked about the path after this number of the route's `stripPrefix` and `rewrites`.",
+            Int { min: 0, max: 33 },
+            lens!(after_rewrites),
         );
     let default = ForwardAuth {
         service: no_name(),
@@ -141,6 +223,7 @@ fn forward_auth() -> Record<ForwardAuth> {
         port: 80,
         path: "/".to_owned(),
         headers: Vec::new(),
+        after_rewrites: 0,
     };
     Record::new(
         "ForwardAuth",

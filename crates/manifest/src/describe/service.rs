@@ -185,8 +185,7 @@ fn settings() -> Fields<ServiceSpec> {
         )
         .field(
             "preferLocal",
-            "Whether a node with ready replicas sends connections to those only. They then see the addresses of clients at \
-             published ports. Other nodes use all ready replicas. A change replaces no replica.",
+            "Whether a node with ready replicas sends connections to those only. Other nodes use all ready replicas. A change replaces no replica.",
             BOOLEAN,
             lens!(prefer_local),
         )

@@ -50,7 +50,6 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ("Route", "service", OWN_SERVICE),
     ("OwnCertificate", "secretName", "it is called `secret`"),
     // Traefik.
-    ("Route", "rule", "write its `Host` as `host: shop.example.com`, and its `PathPrefix` as `path: /api`"),
     ("Route", "entryPoints", AUTOMATIC),
     ("Route", "redirectScheme", AUTOMATIC),
     (
@@ -58,7 +57,6 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
         "certResolver",
         "write `tls: auto`; `wharf proxy configure` chooses the ACME server",
     ),
-    ("Route", "priority", "remove it: the most specific host is chosen, then the longest path"),
     (
         "Route",
         "middlewares",
@@ -66,7 +64,7 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ),
     ("Route", "ipAllowList", ADDRESSES),
     ("Route", "ipWhiteList", ADDRESSES),
-    ("Route", "redirectRegex", REDIRECT),
+    ("Route", "redirectRegex", "write `rewrites: [{ pattern: …, to: …, kind: redirect }]`"),
     ("Route", "customResponseHeaders", HEADERS),
     ("Route", "sticky", STICKY),
     (
@@ -82,10 +80,9 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ("Route", "reverse_proxy", OWN_SERVICE),
     ("Route", "proxy_pass", OWN_SERVICE),
     ("Route", "handle_path", "write `path: /api` and `stripPrefix: true`"),
-    ("Route", "rewrite", STRIP),
     ("Route", "redir", REDIRECT),
     ("Route", "header", HEADERS),
-    ("Route", "header_up", HEADERS),
+    ("Route", "header_up", "it is called `requestHeaders`"),
     ("Route", "encode", COMPRESS),
     ("Route", "gzip", COMPRESS),
     ("Route", "log", "write `accessLog: true`"),

@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
-use model::{HostName, Millis};
+use model::{
+    HostName, Millis,
+    route_rule::{Pattern, Rule, RuleError},
+};
 use serde_json::json;
 
 use super::{Invalid, Leaf, amount::span, text};
@@ -98,6 +101,29 @@ fn path_prefix(path: &str) -> Result<String, Invalid> {
     }
 }
 
+pub(crate) const RULE: Leaf<Rule> = Leaf {
+    expected: "a rule such as `Method(\"GET\") && PathPrefix(\"/api\")`",
+    read: |scalar| text(scalar)?.parse().map_err(invalid_rule),
+    write: |rule| json!(rule.to_string()),
+    schema: || json!({ "type": "string", "maxLength": Rule::MAX_BYTES }),
+};
+
+pub(crate) const PATTERN: Leaf<Pattern> = Leaf {
+    expected: "a regular expression such as `^/old/(.*)`",
+    read: |scalar| text(scalar)?.parse().map_err(invalid_rule),
+    write: |pattern| json!(pattern.to_string()),
+    schema: RULE.schema,
+};
+
+fn invalid_rule(error: RuleError) -> Invalid {
+    let help = matches!(error, RuleError::Matcher(_)).then(|| {
+        "use Path, PathPrefix, PathRegexp, Method, Header, HeaderRegexp, Query, QueryRegexp or ClientIP; \
+         the host belongs in `host`"
+            .to_owned()
+    });
+    Invalid::Message(format!("is not valid: {error}"), help)
+}
+
 /// An absolute URL to which the proxy can append a path and a query.
 pub(crate) const REDIRECT: Leaf<String> = Leaf {
     expected: "a URL such as `https://example.com` or `https://example.com/shop`",
@@ -158,7 +184,7 @@ pub(crate) fn is_token(name: &str) -> bool {
 pub(crate) const TOKEN_PATTERN: &str = "^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$";
 
 /// The headers that describe one connection, or how the body is transferred. Source: RFC 9110, sections 7.6.1 and 8.
-pub(crate) const RESERVED_HEADERS: [&str; 12] = [
+pub const RESERVED_HEADERS: [&str; 12] = [
     "connection",
     "content-encoding",
     "content-length",

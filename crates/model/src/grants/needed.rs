@@ -144,6 +144,14 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
             public: _,
             max_errors: _,
             backend_tls: _,
+            rule: _,
+            priority: _,
+            closed: _,
+            image_port: _,
+            rewrites: _,
+            request_headers: _,
+            user_header: _,
+            pass_authorization: _,
             forward_auth: _, // The `allowFrom` of the other service bounds it.
         } = route;
     }

@@ -967,6 +967,30 @@ pub struct Route {
     /// Optional.
     #[prost(message, optional, tag = "21")]
     pub forward_auth: ::core::option::Option<ForwardAuth>,
+    /// Selects the requests in place of `path`, in the notation of Traefik 3.
+    #[prost(string, optional, tag = "22")]
+    pub rule: ::core::option::Option<::prost::alloc::string::String>,
+    /// The rank among the routes of the host that have a rule.
+    #[prost(uint64, tag = "23")]
+    pub priority: u64,
+    /// No request reaches a replica.
+    #[prost(bool, tag = "24")]
+    pub closed: bool,
+    #[prost(enumeration = "ImagePort", tag = "25")]
+    pub image_port: i32,
+    #[prost(message, repeated, tag = "26")]
+    pub rewrites: ::prost::alloc::vec::Vec<Rewrite>,
+    /// An empty value removes the header.
+    #[prost(btree_map = "string, string", tag = "27")]
+    pub request_headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The header in which replicas get the user of `basic_auth`.
+    #[prost(string, optional, tag = "28")]
+    pub user_header: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "29")]
+    pub pass_authorization: bool,
     /// Absent: a certificate from ACME, or from the local CA for a private name.
     #[prost(oneof = "route::Tls", tags = "14, 15, 16")]
     pub tls: ::core::option::Option<route::Tls>,
@@ -1004,6 +1028,9 @@ pub struct ForwardAuth {
     /// The headers of its answer that replicas get.
     #[prost(string, repeated, tag = "5")]
     pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of changes of the path that precede the question.
+    #[prost(uint32, tag = "6")]
+    pub after_rewrites: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteTimeouts {
@@ -1052,6 +1079,29 @@ pub struct Retention {
     pub weekly: u32,
     #[prost(uint32, tag = "5")]
     pub monthly: u32,
+}
+/// A replacement in the path or the URL of a request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rewrite {
+    /// A regular expression.
+    #[prost(string, tag = "1")]
+    pub pattern: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(enumeration = "RewriteKind", tag = "3")]
+    pub kind: i32,
+}
+/// The settings that decide who reaches a service.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Exposure {
+    #[prost(message, repeated, tag = "1")]
+    pub routes: ::prost::alloc::vec::Vec<Route>,
+    /// Absent: everybody.
+    #[prost(message, optional, tag = "2")]
+    pub allow_from: ::core::option::Option<AllowFrom>,
+    /// The release that has replaced these settings, or their revision.
+    #[prost(uint64, optional, tag = "3")]
+    pub release: ::core::option::Option<u64>,
 }
 /// Determines whether a run may start while another run of the same job is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1496,6 +1546,65 @@ impl BackendProtocol {
         }
     }
 }
+/// When an apply replaces the port of a route by the lowest one that the image exposes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ImagePort {
+    Never = 0,
+    IfLower = 1,
+    Always = 2,
+}
+impl ImagePort {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Never => "IMAGE_PORT_NEVER",
+            Self::IfLower => "IMAGE_PORT_IF_LOWER",
+            Self::Always => "IMAGE_PORT_ALWAYS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "IMAGE_PORT_NEVER" => Some(Self::Never),
+            "IMAGE_PORT_IF_LOWER" => Some(Self::IfLower),
+            "IMAGE_PORT_ALWAYS" => Some(Self::Always),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RewriteKind {
+    Path = 0,
+    Redirect = 1,
+    PermanentRedirect = 2,
+}
+impl RewriteKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Path => "REWRITE_KIND_PATH",
+            Self::Redirect => "REWRITE_KIND_REDIRECT",
+            Self::PermanentRedirect => "REWRITE_KIND_PERMANENT_REDIRECT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REWRITE_KIND_PATH" => Some(Self::Path),
+            "REWRITE_KIND_REDIRECT" => Some(Self::Redirect),
+            "REWRITE_KIND_PERMANENT_REDIRECT" => Some(Self::PermanentRedirect),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Service {
     #[prost(message, optional, tag = "1")]
@@ -1549,6 +1658,9 @@ pub struct Service {
     /// Whether a deploy has followed a stop or a pause, which then ends as soon as the dependencies allow it.
     #[prost(bool, tag = "17")]
     pub resumes: bool,
+    /// The guards that a release has loosened. They apply until all its rollouts have succeeded.
+    #[prost(message, optional, tag = "18")]
+    pub replaced_exposure: ::core::option::Option<Exposure>,
 }
 /// A request to stop, start, pause or signal the containers of a service in place. Since feature level 23.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1774,6 +1886,9 @@ pub struct Revision {
     /// The first and the latest requests of users that made this revision the current one, oldest first.
     #[prost(message, repeated, tag = "9")]
     pub deploys: ::prost::alloc::vec::Vec<Deploy>,
+    /// The routes and rules with which it ran last. Absent while it is the declared revision.
+    #[prost(message, optional, tag = "10")]
+    pub exposure: ::core::option::Option<Exposure>,
     #[prost(oneof = "revision::Status", tags = "6, 7, 8")]
     pub status: ::core::option::Option<revision::Status>,
 }
@@ -4222,6 +4337,12 @@ pub struct RouteStatus {
     /// Why the route does not work as declared, apart from its certificate.
     #[prost(string, optional, tag = "8")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// The clients that can use the route, in words.
+    #[prost(string, tag = "9")]
+    pub access: ::prost::alloc::string::String,
+    /// The route still has guards that its spec has dropped.
+    #[prost(bool, tag = "10")]
+    pub has_earlier_guards: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateStatus {
@@ -4307,6 +4428,9 @@ pub struct NodeProxy {
     /// The agent has not answered. `is_listening` is false then, although the proxy may still serve.
     #[prost(bool, tag = "6")]
     pub is_unknown: bool,
+    /// The address from which the proxy calls replicas.
+    #[prost(fixed32, optional, tag = "7")]
+    pub source_ipv4: ::core::option::Option<u32>,
 }
 /// The state of one node's proxy.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6128,6 +6252,9 @@ pub mod command {
         /// The replicas of a new revision are not started.
         #[prost(bool, tag = "20")]
         pub stays_stopped: bool,
+        /// The new revision inherits the guards that the running one has kept through a rollback.
+        #[prost(bool, tag = "21")]
+        pub keeps_exposure: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Delete {
@@ -13340,6 +13467,9 @@ pub mod relay_frame {
             ::prost::alloc::string::String,
             ::prost::alloc::string::String,
         >,
+        /// The lowest TCP port that an image exposes.
+        #[prost(uint32, optional, tag = "2")]
+        pub image_port: ::core::option::Option<u32>,
     }
     /// The resource usage of the node's replicas.
     #[derive(Clone, PartialEq, ::prost::Message)]

@@ -34,6 +34,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
                     expects,
                     schedule_from,
                     stays_stopped: schedule_from.is_some(),
+                    keeps_exposure: schedule_from.is_none(),
                     author,
                     at,
                     release: None,

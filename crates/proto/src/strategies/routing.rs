@@ -47,12 +47,27 @@ pub(crate) fn route() -> BoxedStrategy<Route> {
                 namespace: public.then(|| service.clone()),
                 service,
                 port: 9091,
+                after_rewrites: compress.into(),
                 path: path.clone(),
                 headers: headers.keys().cloned().collect(),
             });
             Route {
                 forward_auth,
                 backend_tls: compress,
+                rule: "!Method(`GET`) && PathRegexp(`^/a+`)".parse().ok().filter(|_| public),
+                priority: path.len() as u64,
+                closed: access_log,
+                image_port: if compress { model::ImagePort::IfLower } else { model::ImagePort::Never },
+                rewrites: Vec::from_iter(
+                    "^/(a)".parse().ok().zip(redirect.clone()).map(|(pattern, to)| model::Rewrite {
+                        pattern,
+                        to,
+                        kind: model::RewriteKind::Redirect,
+                    }),
+                ),
+                request_headers: headers.clone(),
+                user_header: sticky_cookie.clone(),
+                pass_authorization: strip_prefix,
                 host,
                 path,
                 port,

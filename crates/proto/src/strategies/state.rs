@@ -67,6 +67,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 resumes: instruction.halts(),
                 scripts,
                 last_release: None,
+                replaced_exposure: None,
             },
         )
 }
@@ -157,6 +158,11 @@ pub(crate) fn revision() -> impl Strategy<Value = Revision> {
     let deploy = (author(), time()).prop_map(|(author, at)| model::Deploy { author, at });
     (number(), hash(), template(), any::<u64>(), time(), status, proptest::collection::vec(deploy, 0..3))
         .prop_map(|(number, hash, template, generation, created_at, status, deploys)| Revision {
+            exposure: (number.0 % 2 == 0).then(|| model::exposure::Exposure {
+                routes: Vec::new(),
+                allow_from: Some(Vec::new()),
+                release: Some(number.0),
+            }),
             deploys,
             number,
             hash,

@@ -44,6 +44,7 @@ fn apply() -> Command {
         expects,
         schedule_from,
         stays_stopped: false,
+        keeps_exposure: false,
         author: None,
         at: AT,
         release: None,

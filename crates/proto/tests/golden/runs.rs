@@ -23,6 +23,7 @@ fn apply(service: ServiceKey, spec: ServiceSpec) -> Command {
         expects: None,
         schedule_from: Some(AT),
         stays_stopped: false,
+        keeps_exposure: false,
         author: None,
         at: AT,
         release: None,

@@ -138,6 +138,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         expects: Some(Version(0)),
         schedule_from: None,
         stays_stopped: false,
+        keeps_exposure: false,
         author: None,
         at,
         release: None,
@@ -309,6 +310,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         resumes: false,
         scripts: None,
         last_release: None,
+        replaced_exposure: None,
     }
 }
 
@@ -330,7 +332,16 @@ fn revision(number: u64, status: RevisionStatus) -> (ServiceKey, Revision) {
     let number = RevisionNumber(number);
     (
         key(),
-        Revision { number, hash: HASH, template, generation, created_at: AT, status, deploys: Vec::new() },
+        Revision {
+            exposure: None,
+            number,
+            hash: HASH,
+            template,
+            generation,
+            created_at: AT,
+            status,
+            deploys: Vec::new(),
+        },
     )
 }
 

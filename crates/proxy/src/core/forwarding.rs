@@ -12,6 +12,8 @@ use super::elements;
 
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
@@ -52,6 +54,10 @@ impl Origin {
         Origin { client, is_secure, is_relayed: true }
     }
 
+    pub fn scheme(self) -> &'static str {
+        if self.is_secure { "https" } else { "http" }
+    }
+
     /// Replaces the headers that concern only the connection from `peer` by those that describe the client.
     pub fn rewrite(self, headers: &mut HeaderMap, peer: &HeaderValue, authority: &HeaderValue) {
         // The proxy answers `Expect` itself. CGI programs take `Proxy` for the variable HTTP_PROXY.
@@ -60,8 +66,21 @@ impl Origin {
                 || is_forwarding(name) && !self.is_relayed
                 || name.contains('_') && is_forwarding(&name.replace('_', "-"))
         });
-        let scheme = HeaderValue::from_static(if self.is_secure { "https" } else { "http" });
-        headers.insert(FORWARDED_PROTO, scheme);
+        headers.insert(FORWARDED_PROTO, HeaderValue::from_static(self.scheme()));
+        headers.entry(FORWARDED_PORT).or_insert_with(|| {
+            let stated =
+                authority.to_str().ok().and_then(|text| text.rsplit_once(':')?.1.parse::<u16>().ok());
+            stated.map_or_else(
+                || HeaderValue::from_static(if self.is_secure { "443" } else { "80" }),
+                HeaderValue::from,
+            )
+        });
+        if self.is_relayed && headers.contains_key(FORWARDED_FOR) {
+            // A CDN passes on the value that its client has sent.
+            headers.insert(REAL_IP, self.client.to_string().try_into().expect("an address is a valid value"));
+        } else {
+            headers.entry(REAL_IP).or_insert_with(|| peer.clone());
+        }
         headers.entry(FORWARDED_HOST).or_insert_with(|| authority.clone());
         if headers.append(FORWARDED_FOR, peer.clone()) {
             join(headers, FORWARDED_FOR, b", ");
@@ -75,7 +94,7 @@ fn address(element: &[u8]) -> Option<IpAddr> {
     address.ok().map(|address: IpAddr| address.to_canonical())
 }
 
-fn is_forwarding(name: &str) -> bool {
+pub(super) fn is_forwarding(name: &str) -> bool {
     name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }
 
@@ -184,8 +203,10 @@ mod tests {
             let mut given = headers(&lines.iter().map(|(name, value)| (*name, &**value)).collect::<Vec<_>>());
             let [peer, host] = ["192.0.2.9", "shop.test"].map(HeaderValue::from_static);
             origin("192.0.2.9", &given).rewrite(&mut given, &peer, &host);
-            let expected =
-                [("x-forwarded-for", "192.0.2.9"), ("x-forwarded-proto", "http"), ("x-forwarded-host", "shop.test")];
+            let expected = [
+                ("x-forwarded-for", "192.0.2.9"), ("x-forwarded-proto", "http"), ("x-forwarded-host", "shop.test"),
+                ("x-forwarded-port", "80"), ("x-real-ip", "192.0.2.9"),
+            ];
             prop_assert_eq!(given, headers(&expected));
         }
     }

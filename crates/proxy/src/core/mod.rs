@@ -5,11 +5,14 @@ pub(crate) mod choice;
 pub(crate) mod encoding;
 pub(crate) mod forwarding;
 pub(crate) mod head;
+pub(crate) mod htpasswd;
 pub(crate) mod http1;
 pub(crate) mod pages;
 pub(crate) mod path;
 pub(crate) mod proxy_protocol;
 pub(crate) mod retry;
+pub(crate) mod rewrite;
+pub(crate) mod rule;
 
 use hyper::{HeaderMap, header::HeaderName};
 

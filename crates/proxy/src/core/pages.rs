@@ -13,6 +13,7 @@ pub(crate) enum Refusal {
     AmbiguousPath,
     Unauthenticated,
     Forbidden,
+    Closed,
     NoRoute,
     UploadTimedOut,
     TooLarge,
@@ -37,6 +38,7 @@ impl Refusal {
             Refusal::AmbiguousPath => (400, "The path of the request is ambiguous. Check its spelling."),
             Refusal::Unauthenticated => (401, "This page needs a user name and a password."),
             Refusal::Forbidden => (403, "This page is not available from your network address."),
+            Refusal::Closed => (403, "This page is closed."),
             Refusal::NoRoute => (404, "No service has a route for this host name and path."),
             Refusal::UploadTimedOut => (408, "The rest of the request did not arrive in time."),
             Refusal::TooLarge => (413, "The body of the request is larger than this service allows."),
@@ -94,9 +96,13 @@ pub(crate) fn redirect(url: &str, rest: &str, query: Option<&str>) -> Response<B
         _ => format!("{}{rest}", url.trim_end_matches('/')),
     };
     location.extend(query.into_iter().flat_map(|query| ["?", query]));
+    redirect_to(location, StatusCode::PERMANENT_REDIRECT)
+}
+
+pub(crate) fn redirect_to(location: String, status: StatusCode) -> Response<Bytes> {
     let Ok(location) = HeaderValue::try_from(location) else { return Refusal::AmbiguousPath.page() };
     let mut response = Response::new(Bytes::new());
-    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    *response.status_mut() = status;
     response.headers_mut().insert(LOCATION, location);
     response
 }

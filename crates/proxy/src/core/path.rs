@@ -18,7 +18,7 @@ pub(crate) struct Prefix {
     segments: Vec<Vec<u8>>,
     /// Whether the route restricts its clients.
     pub is_guarded: bool,
-    /// Whether another service admits requests by their paths, which therefore have to be unambiguous.
+    /// Whether another service, or a rewrite, admits requests by their paths, which therefore have to be unambiguous.
     pub is_judged: bool,
 }
 
@@ -40,7 +40,7 @@ impl Prefix {
         path.match_indices('/').nth(self.depth()).map_or("", |(at, _)| &path[at..])
     }
 
-    fn matches(&self, path: &str) -> bool {
+    pub fn matches(&self, path: &str) -> bool {
         let mut given = segments(path);
         self.segments.iter().all(|segment| given.next().is_some_and(|given| *given == **segment))
     }
@@ -79,13 +79,22 @@ pub(crate) fn select<'r, 'p, T>(
     let normal = normalize(path);
     let found = routes.iter().find(|route| prefix(route).matches(normal.as_deref().unwrap_or(path)));
     let found = found.ok_or(Refusal::NoRoute)?;
-    let depth = prefix(found).depth();
-    let guards = || routes.iter().map(&prefix).filter(|other| other.is_guarded && other.depth() > depth);
-    if depth == 0 && !prefix(found).is_judged && guards().next().is_none() {
+    let has_deeper_guard = || routes.iter().map(&prefix).any(|other| other.is_guarded && other.depth() > 0);
+    if prefix(found).depth() == 0 && !prefix(found).is_judged && !has_deeper_guard() {
         return Ok((found, path.into()));
     }
-    let normal = normal?;
-    if guards().any(|other| other.resembles(&normal)) {
+    Ok((found, forwarded(prefix(found), routes.iter().map(&prefix), path, normal?)?))
+}
+
+/// Returns the form of a path that its route gets, unless it resembles that of a deeper, guarded one.
+pub(super) fn forwarded<'r, 'p>(
+    found: &Prefix,
+    mut others: impl Iterator<Item = &'r Prefix>,
+    path: &'p str,
+    normal: Cow<'p, str>,
+) -> Result<Cow<'p, str>, Refusal> {
+    let depth = found.depth();
+    if others.any(|other| other.is_guarded && other.depth() > depth && other.resembles(&normal)) {
         return Err(Refusal::AmbiguousPath);
     }
     // Image resizers and object stores need `//`. At the beginning, also after `stripPrefix`, it would start a host.
@@ -93,14 +102,25 @@ pub(crate) fn select<'r, 'p, T>(
         path.split('/').skip(1).take(depth + 1).all(|it| !it.is_empty())
             && segments(path).eq(segments(&normal))
     };
-    Ok((
-        found,
-        if normal != path && !prefix(found).is_judged && keeps_slashes() { path.into() } else { normal },
-    ))
+    Ok(if normal != path && !found.is_judged && keeps_slashes() { path.into() } else { normal })
+}
+
+/// Decodes the escapes of the wanted bytes.
+pub(super) fn unescape(path: &str, is_wanted: impl Fn(u8) -> bool) -> Vec<u8> {
+    let mut parts = path.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
+        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()).filter(|byte| is_wanted(*byte)) {
+            Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
+            None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
+        }
+    }
+    bytes
 }
 
 /// Removes empty segments and dot segments (RFC 3986, section 5.2.4). Refuses those that only some programs would see.
-fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
+pub(super) fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
     let is_suspect = |pair: &[u8]| matches!(pair, [b'%' | b'\\', _] | [b'/', b'/' | b'.']);
     if !path.as_bytes().windows(2).any(is_suspect) {
         return Ok(path.into());

@@ -1,6 +1,6 @@
 //! The conversion of a configuration into a table. A fault in one route leaves all others working.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddrV4, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddrV4, sync::Arc};
 
 use error_chain::chain;
 use hyper::header::{HeaderName, HeaderValue};
@@ -9,15 +9,11 @@ use rustls::sign::CertifiedKey;
 
 use super::{Entry, Site, Table, Target};
 use crate::{
-    core::{
-        access::{Users, service_allows_caller},
-        choice::sticky_token,
-        forwarding::is_hop_by_hop,
-        path::Prefix,
-    },
+    core::{access::service_allows_caller, choice::sticky_token, forwarding::is_hop_by_hop, path::Prefix},
     counters::{Counters, NO_REVISION},
     replicas::Replicas,
     tls,
+    users::Users,
 };
 
 pub(crate) struct Builder<'a> {
@@ -63,8 +59,7 @@ impl<'a> Builder<'a> {
                 if site.challenge.is_none() {
                     self.add_challenge(site, earlier_sites.get(name), listed);
                 }
-                site.entries.push(Arc::new(self.entry(key, service, listed)));
-                site.entries.sort_by_key(|entry| Reverse(entry.prefix.depth()));
+                site.add(Arc::new(self.entry(key, service, listed)));
             }
         }
         self.problems.sort();
@@ -100,11 +95,11 @@ impl<'a> Builder<'a> {
     fn entry(&mut self, key: &ServiceKey, service: &ProxiedService, listed: &ListedRoute) -> Entry {
         let route = &listed.route;
         let mut prefix = Prefix::new(&route.path);
-        prefix.is_judged = route.forward_auth.is_some();
-        prefix.is_guarded =
-            route.basic_auth.is_some() || route.forward_auth.is_some() || !route.allow_from.is_empty();
-        let identity =
-            service.listed.routes.iter().flat_map(|it| &it.route.forward_auth).flat_map(|it| &it.headers);
+        prefix.is_judged = route.forward_auth.is_some() || !route.rewrites.is_empty();
+        prefix.is_guarded = route.is_guarded();
+        let identity = service.listed.routes.iter().flat_map(|ListedRoute { route, .. }| {
+            route.forward_auth.iter().flat_map(|auth| &auth.headers).chain(&route.user_header)
+        });
         // Programs verify these two themselves, and their unguarded routes need them.
         let is_claim = |name: &HeaderName| {
             route.forward_auth.is_some() || !matches!(name.as_str(), "authorization" | "cookie")
@@ -117,9 +112,13 @@ impl<'a> Builder<'a> {
             is_preview: listed.is_preview,
             ports: listed.ports.values().copied().collect(),
             users: self.users(listed),
+            // Beside `forwardAuth`, a name without users is meant only for older proxies.
+            needs_password: route.basic_auth.is_some()
+                && (route.forward_auth.is_none() || listed.users.is_some()),
             gate: self.gate(key, route).map(Arc::new),
             identity: identity.filter_map(|name| name.parse().ok()).filter(is_claim).collect(),
-            headers: self.headers(route),
+            headers: self.headers(route, &route.headers),
+            request_headers: self.headers(route, &route.request_headers),
             groups: self.groups(key, service, listed),
             traffic: self.counters.traffic_of(key, route, NO_REVISION),
             clients: self.counters.clients_of(key, route),
@@ -149,17 +148,26 @@ impl<'a> Builder<'a> {
         Some(self.entry(&key, service, &listed))
     }
 
-    fn users(&mut self, listed: &ListedRoute) -> Option<(ContentId, Users)> {
+    fn users(&mut self, listed: &ListedRoute) -> Option<(ContentId, Arc<Users>)> {
         let (Route { host, path, .. }, secret) = (&listed.route, listed.route.basic_auth.as_ref()?);
         let id = listed.users?;
+        // The earlier value knows the passwords that have matched their hashes.
+        let earlier = self.previous.site(host.as_str()).into_iter().flat_map(Site::entries);
+        if let Some(known) = earlier.flat_map(|entry| &entry.users).find(|(content, _)| *content == id) {
+            return Some(known.clone());
+        }
         let report =
             |error: &_| self.problems.push(format!("{host}{path}: cannot use secret {secret}: {error}"));
         Some((id, Users::parse(self.config.values.get(&id)?).inspect_err(report).ok()?))
     }
 
-    fn headers(&mut self, route: &Route) -> Vec<(HeaderName, HeaderValue)> {
+    fn headers(
+        &mut self,
+        route: &Route,
+        declared: &BTreeMap<String, String>,
+    ) -> Vec<(HeaderName, HeaderValue)> {
         let mut headers = Vec::new();
-        for (name, value) in &route.headers {
+        for (name, value) in declared {
             match (HeaderName::try_from(name), HeaderValue::try_from(value)) {
                 (Ok(name), Ok(value)) if name != "content-length" && !is_hop_by_hop(name.as_str()) => {
                     headers.push((name, value));
@@ -201,5 +209,5 @@ impl<'a> Builder<'a> {
 }
 
 fn belongs_to_namespace(site: &Site, key: &ServiceKey) -> bool {
-    site.entries.iter().all(|entry| entry.service.namespace == key.namespace)
+    site.entries().all(|entry| entry.service.namespace == key.namespace)
 }

@@ -22,7 +22,13 @@ fn replicas_get_forwarding_headers_and_no_hop_by_hop_headers() {
     let head = replica.head();
     let mut lines: Vec<&str> = head.0.trim().lines().collect();
     lines.sort_unstable();
-    let forwarding = ["x-forwarded-for: 127.0.0.1", "x-forwarded-host: shop.test", "x-forwarded-proto: http"];
+    let forwarding = [
+        "x-forwarded-for: 127.0.0.1",
+        "x-forwarded-host: shop.test",
+        "x-forwarded-port: 80",
+        "x-forwarded-proto: http",
+        "x-real-ip: 127.0.0.1",
+    ];
     assert_eq!(
         (&lines[..2], &lines[2..]),
         (&["GET /a//b?c HTTP/1.1", "host: shop.test"][..], &forwarding[..])

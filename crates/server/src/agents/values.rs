@@ -32,9 +32,10 @@ fn of_routes(state: &State, content: ContentId) -> Option<Values> {
         let ValueSetKey { kind, namespace, name } = &stored.set;
         let is_current = state.value_sets().get(&stored.set).is_some_and(|set| set.content == content);
         let of_namespace = state.routed_services().filter(|service| service.key.namespace == *namespace);
-        let mut used =
-            of_namespace.flat_map(|service| &service.spec.routes).flat_map(|route| route.secrets());
-        let is_used = *kind == ValueSetKind::Secret && is_current && used.any(|used| used == name);
+        let mut routes = of_namespace.flat_map(|service| state.routes_in_force(service));
+        let is_used = *kind == ValueSetKind::Secret
+            && is_current
+            && routes.any(|one| one.route.secrets().any(|used| used == name));
         return is_used.then(|| stored.values.clone());
     }
     let mut in_use = state.routes().filter_map(|(_, route)| state.routing().issued_for(&route));

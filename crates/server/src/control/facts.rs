@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use manager::{Reply, Request, RequestError};
-use model::{Declaration, FeatureLevel, FolderSurvey, ImageRef, ImageVolumes, NamespaceSet, ServiceKey};
+use model::{
+    Declaration, FeatureLevel, FolderSurvey, ImageFacts, ImageRef, ImageVolumes, NamespaceSet, ServiceKey,
+};
 use proto::{
     reason::refuse,
     v1::{
@@ -70,7 +72,7 @@ impl Control {
         folders: &[String],
     ) -> Result<(), Status> {
         let volumes =
-            try_join_all(images.iter().map(|(service, image)| self.image_volumes(service, image))).await?;
+            try_join_all(images.iter().map(|(service, image)| self.image_facts(service, image))).await?;
         let request = open::Request::SurveyFolders(open::SurveyFolders { paths: folders.to_vec() });
         let answers = match folders {
             [] => Vec::new(),
@@ -87,7 +89,7 @@ impl Control {
             let own = images.iter().zip(&volumes).filter(|((service, _), _)| *service == declared.key);
             declared
                 .facts
-                .image_volumes
+                .images
                 .extend(own.filter_map(|((_, image), paths)| Some((image.digest.clone()?, paths.clone()))));
             let own = folders
                 .iter()
@@ -97,12 +99,12 @@ impl Control {
         Ok(())
     }
 
-    /// Returns the `VOLUME` paths of an image, preferably from a node that has it. See [`model::NodeFacts`] for `None`.
-    async fn image_volumes(
+    /// Returns the volumes and the port of an image, preferably from a node that has it. See [`model::NodeFacts`] for `None`.
+    async fn image_facts(
         &self,
         service: &ServiceKey,
         image: &ImageRef,
-    ) -> Result<Option<Vec<String>>, Status> {
+    ) -> Result<Option<ImageFacts>, Status> {
         let Some(digest) = image.digest.as_ref().filter(|it| **it != assumed_digest()) else {
             return Ok(None);
         };
@@ -122,8 +124,12 @@ impl Control {
         for node in nodes.into_iter().take(ATTEMPTS) {
             match self.relays.request(node, request.clone(), paths).await {
                 Ok(lists) => {
+                    let port = lists
+                        .iter()
+                        .find_map(|list| u16::try_from(list.image_port?).ok())
+                        .filter(|port| *port > 0);
                     let all = lists.into_iter().flat_map(|list| list.paths.into_keys());
-                    let all: Vec<String> = all.take(MAX_IMAGE_VOLUMES).collect();
+                    let all = ImageFacts { volumes: all.take(MAX_IMAGE_VOLUMES).collect(), port };
                     self.answers.volumes.put(key, all.clone());
                     return Ok(Some(all));
                 }

@@ -41,7 +41,7 @@ type Wanted = (Name, String);
 pub(super) struct Answers {
     digests: Recent<Wanted, Digest>,
     pub(super) platforms: Recent<Wanted, Platforms>,
-    pub(super) volumes: Recent<Wanted, Vec<String>>,
+    pub(super) volumes: Recent<Wanted, model::ImageFacts>,
 }
 
 #[derive(Clone, Debug)]

@@ -92,7 +92,14 @@ fn route_statuses<'a>(
     let (mut certificates, mut found) = (BTreeMap::new(), BTreeMap::new());
     for service in services {
         let (namespace, ready_replicas) = (&service.key.namespace, view.counts(&service.key, now).ready);
-        for (index, route) in service.spec.all_routes().enumerate() {
+        let in_force = view
+            .state
+            .routes_in_force(service)
+            .into_iter()
+            .map(|one| (one.route, one.has_earlier_guards, false));
+        for (route, has_earlier_guards, is_preview) in in_force
+            .chain(view.state.previews_in_force(service).into_iter().map(|route| (route, false, true)))
+        {
             let certificate = certificates
                 .entry(route.host.clone())
                 .or_insert_with(|| status::of_route(&view.state, namespace, &route, now));
@@ -105,20 +112,21 @@ fn route_statuses<'a>(
                 !proxy.routes.contains(name.as_str())
                     || needed.iter().any(|id| !proxy.contents.contains(&id.0))
             };
-            let is_preview = index >= service.spec.routes.len();
             let missing_port = missing_port(&view.state, service, &route, is_preview);
             let missing_port = missing_port.or_else(|| closed_port(view, service, &route));
             let status = v1::RouteStatus {
                 service: Some((&service.key).into()),
                 route: Some((&route).into()),
                 is_preview,
+                access: view.state.audience(service, &route).to_string(),
+                has_earlier_guards,
                 certificate: Some(certificate.as_ref().map(certificate_to_wire).unwrap_or_default()),
                 ready_replicas: if missing_port.is_some() { 0 } else { ready_replicas },
                 is_in_maintenance: service.maintenance.is_some() && !is_preview,
                 pending_nodes: running.iter().filter(lacks_it).map(|proxy| proxy.node.to_string()).collect(),
                 problem: users.err().or(missing_port).or(closed_login).or_else(|| no_proxy.clone()),
             };
-            found.insert((route.host, route.path), status);
+            found.insert((route.host, route.path, route.rule.map(|rule| rule.to_string())), status);
         }
     }
     found.into_values().collect()
@@ -155,7 +163,8 @@ fn add_taken_port(proxy: &mut v1::NodeProxy, TakenPort { lost_port, breaks_route
 
 fn proxy(node: &Node, answer: &Answer) -> v1::NodeProxy {
     let (node_name, address_ipv4) = (node.info.name.to_string(), node.info.address.to_bits());
-    let named = v1::NodeProxy { node_name, address_ipv4, ..Default::default() };
+    let source_ipv4 = node.subnet.map(|subnet| subnet.gateway().to_bits());
+    let named = v1::NodeProxy { node_name, address_ipv4, source_ipv4, ..Default::default() };
     let (is_unknown, problem) = match answer {
         Answer::Status(v1::ProxyStatus { is_listening, problem, open_ports, .. }) => {
             let (problem, open_ports) = (problem.clone(), open_ports.clone());

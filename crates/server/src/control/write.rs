@@ -204,7 +204,8 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
     };
     let full = |service: &Option<Arc<Service>>| service.clone().filter(|_| answer == Answer::Full);
     let is_declared = |runs: &Arc<Revision>| {
-        applied.previous.as_ref().is_some_and(|known| known.spec.template == *runs.template)
+        runs.exposure.is_none()
+            && applied.previous.as_ref().is_some_and(|known| known.spec.template == *runs.template)
     };
     let is_omitted = answer == Answer::Brief || applied.running.iter().all(is_declared);
     let running = if is_omitted { &[] } else { applied.running.as_slice() };

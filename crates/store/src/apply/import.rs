@@ -181,6 +181,7 @@ impl State {
                 version,
                 virtual_address: None,
                 last_release: None,
+                replaced_exposure: None,
                 ..(**service).clone()
             });
         }

@@ -55,7 +55,10 @@ impl State {
         let (has_learned, service) = (learned.is_some(), learned.unwrap_or(service));
         let runs = self.revision(&service.key, service.revision).map(|revision| revision.hash);
         let same_template = runs == Some(apply.hash);
-        let same_spec = same_template && self.is_same_spec(&service.spec, &apply.spec);
+        // A user who declares the running template with looser guards means them.
+        let drops_guards = !apply.keeps_exposure && self.holds_guards(&service);
+        let kept = self.kept_exposure(&service).cloned();
+        let same_spec = same_template && !drops_guards && self.is_same_spec(&service.spec, &apply.spec);
         // New values of a config or secret alone start no stopped service.
         let is_deploy = apply.release.is_some()
             || apply.spec.template.restart_nonce > service.spec.template.restart_nonce;
@@ -90,11 +93,14 @@ impl State {
         let template = Arc::new(apply.spec.template.clone());
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         let last_release = release(&service, &apply, revision).or_else(|| service.last_release.clone());
+        let replaced_exposure = self.replaced_exposure(&service, &apply);
         if revision != service.revision {
             self.record_deploy(&key, revision, apply.author, apply.at);
+            self.remember_exposure(&service, apply.release);
         }
+        self.set_exposure(&key, revision, kept.filter(|_| apply.keeps_exposure));
         self.record_service_event(apply.at, &key, EventKind::Applied { change, slot: None });
-        let mut next = Service { last_release, ..Service::clone(&service) };
+        let mut next = Service { last_release, replaced_exposure, ..Service::clone(&service) };
         next.labels = apply.labels;
         next.annotations = apply.annotations;
         let schedules = service.spec.schedule().zip(apply.spec.schedule());
@@ -206,6 +212,7 @@ impl State {
             instruction: Instruction::default(),
             resumes: false,
             scripts: None,
+            replaced_exposure: None,
             last_release: apply.release.map(|number| Release {
                 number,
                 from: None,
@@ -296,6 +303,7 @@ impl State {
         self.record_service_event(at, &key, EventKind::Applied { change, slot: None });
         if to != service.revision {
             self.record_deploy(&key, to, author, at);
+            self.remember_exposure(&service, None);
         }
         // A revision that was rolled out has had its migration. A job has no effect but its runs.
         let is_migrated =
@@ -409,7 +417,7 @@ impl State {
         let (status, deploys) = (RevisionStatus::Untried, Vec::new());
         self.add_revision(
             key,
-            Revision { number, hash, template, generation, created_at: at, status, deploys },
+            Revision { number, hash, template, generation, created_at: at, status, deploys, exposure: None },
         );
         self.prune_revisions(key, number);
         number

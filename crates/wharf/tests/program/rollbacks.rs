@@ -36,6 +36,7 @@ fn rolled_back(available: u32) -> v1::ServiceStatus {
     (found.revision, found.spec.template) = (back_to, template("app:2"));
     let revision = |number: u8, status| {
         v1::Revision::from(&Revision {
+            exposure: None,
             number: RevisionNumber(number.into()),
             hash: RevisionHash([number; 32]),
             template: Arc::new(template(&format!("app:{number}"))),

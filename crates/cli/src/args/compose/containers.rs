@@ -87,6 +87,8 @@ that of the command, or 1 if it could not be run."
 )]
 pub struct Run {
     #[command(flatten)]
+    pub consent: crate::args::Consent,
+    #[command(flatten)]
     pub streams: Streams,
     #[command(flatten)]
     pub process: Process,

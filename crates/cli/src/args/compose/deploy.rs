@@ -99,9 +99,11 @@ pub struct Creation {
     /// Hide the output of builds
     #[arg(long, hide = true)]
     pub quiet_build: bool,
-    /// Accepted for users of Compose: the command asks nothing, and shows no progress of pulls
-    #[arg(short = 'y', long = "yes", alias = "quiet-pull", hide = true, action = ArgAction::Count)]
+    /// Accepted for users of Compose: the command shows no progress of pulls
+    #[arg(long = "quiet-pull", hide = true, action = ArgAction::Count)]
     implied: u8,
+    #[command(flatten)]
+    pub consent: crate::args::Consent,
 }
 
 const REMOVE_ORPHANS: &str = "COMPOSE_REMOVE_ORPHANS";
@@ -213,6 +215,8 @@ pub struct Down {
     /// Seconds until containers are killed. With a unit, such as 1m: stop waiting then (exit code 5; default: 5m)
     #[arg(short, long, value_name = "TIME", allow_negative_numbers = true, value_parser = Timeout::read)]
     pub timeout: Option<Timeout>,
+    #[command(flatten)]
+    pub consent: crate::args::Consent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -154,6 +154,10 @@ mod tests {
             is_external: false,
         };
         let project = Translation {
+            files: Vec::new(),
+            context: None,
+            wrong_context: None,
+            closed_hosts: Vec::new(),
             obstacles: Vec::new(),
             namespace: name("shop"),
             objects: Vec::new(),

@@ -39,6 +39,9 @@ pub struct Origin {
     /// `WHARF_NAMESPACE`, if it named another namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     environment: Option<String>,
+    /// The entry of `x-wharf.contexts`. A host of the production cluster is `local` for a user who logs in there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
     /// Some of the mounted paths that Git does not track, relative to the folder. Another checkout may lack them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) untracked: Vec<String>,
@@ -60,6 +63,7 @@ impl Origin {
         let remote = ask(&["remote", "get-url", "origin"]).zip(ask(&["rev-parse", "--show-prefix"]));
         Origin {
             project: project.name.clone(),
+            context: project.context.clone(),
             service: String::new(),
             written_name: None,
             container_name: None,
@@ -113,6 +117,20 @@ impl Origin {
         self.folder == folder
     }
 
+    fn check_context(&self, project: &Translation, deployed: &Deployed) -> Result<(), Failure> {
+        let Some(own) = &self.context else { return Ok(()) };
+        let mut earlier =
+            project.services().filter_map(|service| Origin::of(deployed.service(&service.key)?)?.context);
+        let Some(other) = earlier.find(|other| other != own).map(|name| one_line(&name)) else {
+            return Ok(());
+        };
+        let message =
+            format!("this cluster runs the project as `{other}`, not as `{own}`; nothing was changed");
+        Err(Failure::new(message).help(format!(
+            "on its hosts, set WHARF_PROJECT_CONTEXT={other}; `wharf up --take-over` changes the context"
+        )))
+    }
+
     /// Refuses a project whose services or volumes are evidently those of another one. Returns warnings about doubts.
     pub fn check(
         &self,
@@ -120,6 +138,10 @@ impl Origin {
         input: &Input,
         deployed: &Deployed,
     ) -> Result<Vec<String>, Failure> {
+        input.check_context()?;
+        if !input.may_take_over {
+            self.check_context(project, deployed)?;
+        }
         let (namespace, touched) = (&project.namespace, touched(project, deployed));
         let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
         if let Some(wanted) = &self.environment {

@@ -3,16 +3,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    process::Command,
 };
 
-use client::{Client, deploy::Deployment, levels::server_level, text::lines};
+use client::{
+    Client,
+    deploy::Deployment,
+    levels::server_level,
+    text::{lines, one_line},
+};
 use compose::Translation;
 use model::{Declaration, Digest, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
-    ANNOTATION, Deployed, Mode, Ownership, checkouts, earlier_volumes, local_data, older_servers,
+    ANNOTATION, Deployed, Mode, Ownership, checkouts, commits, earlier_routes, earlier_volumes, local_data,
+    older_servers,
     origin::Origin,
     running_mounts::{self, dropped_image_volumes},
     sharing, warn_of,
@@ -129,14 +134,15 @@ pub async fn preview(
     Ok(deployment)
 }
 
-/// Returns the abbreviated Git commit of a folder, with `-dirty` if it has changes.
-fn commit(folder: &Path) -> Option<String> {
-    let output = Command::new("git")
-        .current_dir(folder)
-        .args(["describe", "--always", "--dirty", "--exclude=*"])
-        .output()
-        .ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+/// Names the files of a project, because Compose finds some by itself.
+fn note_files(project: &Translation) {
+    let relative = project.files.iter().map(|path| path.strip_prefix(&project.directory).unwrap_or(path));
+    if project.files.len() > 1 {
+        eprint(&format!(
+            "files: {}\n",
+            one_line(&Vec::from_iter(relative.map(Path::to_string_lossy)).join(", "))
+        ));
+    }
 }
 
 /// Returns the images that a deploy pushes.
@@ -163,6 +169,10 @@ async fn adapt(
     for project in &input.projects {
         let origin = Origin::new(project, input);
         warnings.extend(origin.check(project, input, &deployed)?);
+        note_files(project);
+        if mode == Mode::Apply {
+            commits::confirm_if_older(project, &deployed, input.consent)?;
+        }
         warnings.extend(local_data::warnings(project, &deployed, mode));
         let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
         ownership.inactive.extend(project.inactive.iter().cloned().map(key));
@@ -182,15 +192,19 @@ async fn adapt(
         running_mounts::refuse(&findings.losses)?;
     }
     warnings.extend(findings.warnings);
-    if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::KEPT_FILES {
-        warnings.push(older_servers::omit_settings(input, &deployed)?);
-    }
-    if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::COMPOSE_SEMANTICS {
-        warnings.extend(older_servers::omit_container_settings(input));
+    if !input.projects.is_empty() {
+        let level = server_level(client).await?;
+        if level < FeatureLevel::KEPT_FILES {
+            warnings.push(older_servers::omit_settings(input, &deployed)?);
+        }
+        if level < FeatureLevel::COMPOSE_SEMANTICS {
+            warnings.extend(older_servers::omit_container_settings(input));
+        }
+        warnings.extend(earlier_routes::adapt(input, &deployed, level)?);
     }
     sharing::keep_shared(input, &deployed);
     let commits = BTreeMap::from_iter(
-        input.projects.iter().filter_map(|it| Some((it.namespace.clone(), commit(&it.directory)?))),
+        input.projects.iter().filter_map(|it| Some((it.namespace.clone(), commits::current(&it.directory)?))),
     );
     // As under Docker, `up` starts a service that was scaled to 0.
     for (_, service) in input.translated_mut() {

@@ -55,8 +55,10 @@ async fn check(client: &mut Client, name: &Name, args: &args::Delete) -> Result<
     let found = namespaces::list(client, Some(name)).await?.found;
     let is_confirmed = args.volumes || found.iter().any(|found| found.parent.is_some() || found.is_clearing);
     let request = v1::ClearNamespaceRequest { name: name.to_string(), dry_run: true, spare_volumes: false };
-    if client.clear_namespace(request).await?.into_inner().volumes == 0 || is_confirmed {
+    if client.clear_namespace(request).await?.into_inner().volumes == 0 {
         return Ok(());
+    } else if is_confirmed {
+        return crate::verbs::confirm::confirm_deletion(args.consent, "all volumes in namespace", [name]);
     }
     let failure =
         Failure::new(format!("namespace {name} has volumes and is not a preview; nothing was deleted"));

@@ -32,6 +32,7 @@ use crate::{
     output::{plan::kept_volume, report, say},
     verbs::{
         apply::{self, Deployed, deployed::is_anonymous_of, origin::Origin},
+        confirm::confirm_deletion,
         delete,
         image::push::name_in_cluster,
         volume,
@@ -79,6 +80,12 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
     }
     let mut objects = removal.values;
     let deployed = Deployed::of_namespaces(client, [&namespace].into()).await?;
+    let existing = deployed.volumes_in(&namespace).map(|found| &found.volume.key);
+    confirm_deletion(
+        args.consent,
+        "volume",
+        existing.filter(|key| args.volumes && removal.volumes.contains(&key.name)),
+    )?;
     let declare = |service: &Service| {
         Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.clone()))
     };

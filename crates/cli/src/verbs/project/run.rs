@@ -58,6 +58,7 @@ pub(super) async fn run(
     let target = args.service().map_err(Failure::new)?;
     exec::check_terminal(args.streams.tty && args.streams.interactive && !args.streams.detach)?;
     let mut input = manifests::read_project_for(global, &files, std::slice::from_ref(&target))?;
+    input.consent = args.consent;
     let key = own_key(&input, &target)?;
     input.pull(args.pull);
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;

@@ -26,6 +26,7 @@ use crate::{
     output::{eprint, say},
     verbs::{
         apply::{self, Deployed, Ownership, warn_of},
+        confirm::confirm_deletion,
         scale,
     },
 };
@@ -90,6 +91,7 @@ pub(super) fn read(global: &Global, args: &mut args::Up) -> Result<Input, Failur
         input.select(named, Dependencies::included_if(!args.no_deps))?;
     }
     input.pull(*pull);
+    input.consent = args.creation.consent;
     (input.may_change_mounts, input.may_take_over, input.hides_builds) =
         (*change_mounts, *take_over, *quiet_build);
     if *no_build {
@@ -138,8 +140,11 @@ pub(super) async fn deploy(
     }
     let namespace = input.namespace.clone();
     if !choice.renewed.is_empty() {
+        confirm_deletion(input.consent, "the anonymous volumes of", &choice.renewed)?;
         // Refusals and builds come before the deletion.
         apply::prepare(client, &mut input.clone(), &ownership).await?;
+        // All questions are answered.
+        input.consent.yes = true;
         input.skip_builds();
         apply::preview(client, input.clone(), &ownership).await?;
         down::delete_with_anonymous_volumes(client, &namespace, &choice.renewed).await?;

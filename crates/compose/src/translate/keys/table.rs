@@ -12,6 +12,11 @@ pub(super) const SECTIONS: &[Section] = &[
         ("include", Translated("read as by Compose")),
         ("services networks volumes configs secrets", Translated("see below")),
         ("models", Ignored("wharf has no model runner")),
+        ("x-wharf", Translated("see below")),
+    ] },
+    Section { title: "Top level: x-wharf", paths: &["x-wharf"], rows: &[
+        ("traefik", Translated("the configuration files of [Traefik](#traefik)")),
+        ("contexts", Translated("the [clusters](compose.md#development-staging-and-production) that the project may be deployed to")),
     ] },
     Section { title: "Services: the program", paths: &["services.*"], rows: &[
         ("extends profiles env_file label_file", Translated("read as by Compose")),

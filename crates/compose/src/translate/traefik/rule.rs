@@ -1,156 +1,152 @@
-//! Traefik's rules, such as ``Host(`a.example`) && PathPrefix(`/api`)``, as lists of hosts with paths.
+//! Traefik's rules as rules of routes, which have one host and the notation of version 3.
 
-/// One alternative of a rule.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Match {
-    pub(super) host: Option<String>,
-    pub(super) path: String,
-    /// Whether the rule matches only the path itself.
-    pub(super) is_exact: bool,
-    /// Whether the rule also removes the path, as `PathPrefixStrip` of version 1 does.
-    pub(super) strips: bool,
-    /// The addresses of the clients. Empty for all.
-    pub(super) clients: Vec<String>,
+use model::{
+    HostName,
+    route_rule::{Call, Pattern, Rule, RuleError, Text},
+};
+
+/// The meaning of a rule at one host.
+pub(super) struct Specialized {
+    pub(super) rule: Rule,
+    /// The error of a matcher without a translation. `rule` then covers all requests that the router may match.
+    pub(super) doubt: Option<RuleError>,
 }
 
-/// The alternatives of a rule, or the reason why routes cannot express it.
-pub(super) type Matches = Result<Vec<Match>, String>;
-
-/// Limits of the alternatives and of nested parentheses.
-const MAX_MATCHES: usize = 100;
-const MAX_DEPTH: usize = 16;
-
-const INVALID: &str = "its rule has an error";
-
-/// Parses a rule of version 2 or 3.
-pub(super) fn parse(rule: &str) -> Matches {
-    let mut parser = Parser { rest: rule };
-    let matches = parser.any(0)?;
-    if parser.rest.trim().is_empty() { Ok(matches) } else { Err(INVALID.to_owned()) }
+pub(super) fn for_host(text: &str, host: &str) -> Result<Specialized, RuleError> {
+    let mut doubt = None;
+    let rule = Rule::parse_with(text, &mut |call| {
+        Ok(meaning(call, host).unwrap_or_else(|error| {
+            doubt = Some(error);
+            constant(!call.is_negated)
+        }))
+    })?;
+    Ok(Specialized { rule, doubt })
 }
 
-/// Parses a rule of version 1, such as `Host:a.example,b.example;PathPrefix:/api`.
-pub(super) fn parse_first_version(rule: &str) -> Matches {
-    rule.split(';').filter(|part| !part.trim().is_empty()).try_fold(
-        vec![Match::default()],
-        |matches, part| {
-            let (name, arguments) = part.split_once(':').ok_or(INVALID)?;
-            both(&matches, &matcher(name.trim(), &super::split_list(arguments).collect::<Vec<_>>())?)
-        },
-    )
-}
-
-fn matcher(name: &str, arguments: &[&str]) -> Matches {
-    let each = |make: &dyn Fn(&str) -> Match| Ok(arguments.iter().map(|argument| make(argument)).collect());
-    let path = |path: &str| Match { path: path.to_owned(), ..Match::default() };
-    if arguments.iter().any(|argument| argument.contains(['{', '*'])) {
-        return Err("routes have no patterns".to_owned());
-    }
-    match name.to_ascii_lowercase().as_str() {
-        "host" | "hostheader" => {
-            each(&|host| Match { host: Some(host.to_ascii_lowercase()), ..Match::default() })
+/// Returns the hosts that a rule names.
+pub(super) fn hosts(text: &str) -> Vec<HostName> {
+    let mut named = Vec::new();
+    let parsed = Rule::parse_with(text, &mut |call| {
+        if ["host", "hostheader"].contains(&call.name) && !call.is_negated {
+            named.extend(
+                call.arguments.iter().filter(|name| !name.contains('*')).flat_map(|name| HostName::new(name)),
+            );
         }
-        "pathprefix" => each(&path),
-        "pathprefixstrip" => each(&|prefix| Match { strips: true, ..path(prefix) }),
-        "path" => each(&|exact| Match { is_exact: true, ..path(exact) }),
-        "clientip" => Ok(vec![Match {
-            clients: arguments.iter().map(|a| (*a).to_owned()).collect(),
-            ..Match::default()
-        }]),
-        _ => Err(format!("routes match hosts and paths, but not `{name}`")),
-    }
+        Ok(Rule::ALWAYS)
+    });
+    parsed.map_or(Vec::new(), |_| named)
 }
 
-/// Returns the alternatives of `left && right`.
-fn both(left: &[Match], right: &[Match]) -> Matches {
-    if left.len() * right.len() > MAX_MATCHES {
-        return Err("its rule has too many alternatives".to_owned());
-    }
-    let combined = |(a, b): (&Match, &Match)| {
-        let repeats = (a.host.is_some() && b.host.is_some())
-            || (!a.path.is_empty() && !b.path.is_empty())
-            || (!a.clients.is_empty() && !b.clients.is_empty());
-        if repeats {
-            return Err("its rule requires two hosts, paths or addresses at once".to_owned());
-        }
-        let with_path = if a.path.is_empty() { b } else { a };
-        let (host, clients) = (a.host.clone().or(b.host.clone()), [&a.clients[..], &b.clients].concat());
-        Ok(Match { host, clients, ..with_path.clone() })
+/// Whether a rule has hosts, and otherwise only paths and addresses.
+pub(super) fn is_plain(text: &str) -> bool {
+    let only_plain = Rule::parse_with(text, &mut |call| match call.name {
+        "host" | "hostheader" | "path" | "pathprefix" | "clientip" if !call.is_negated => Ok(Rule::ALWAYS),
+        _ => Err(RuleError::Syntax),
+    });
+    only_plain.is_ok() && !text.contains(['{', '*']) && !hosts(text).is_empty()
+}
+
+/// Returns the `path` of the route for one alternative of a rule.
+pub(super) fn path_of(rule: &Rule) -> &str {
+    let is_segment = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~@:,=+".contains(c))
     };
-    left.iter().flat_map(|a| right.iter().map(move |b| (a, b))).map(combined).collect()
+    let paths = rule.conditions().iter().filter_map(|condition| match condition {
+        Rule::Path(Text::Exact(path) | Text::Prefix(path)) => Some(path.trim_end_matches('/')),
+        _ => None,
+    });
+    paths
+        .filter(|path| !path.is_empty() && path.split('/').skip(1).all(is_segment))
+        .max_by_key(|path| path.len())
+        .unwrap_or("/")
 }
 
-struct Parser<'a> {
-    rest: &'a str,
+/// Converts a rule of version 1, such as `Host:a.example,b.example;PathPrefix:/api`.
+pub(super) fn of_first_version(text: &str) -> String {
+    let call = |part: &str| {
+        let (name, arguments) = part.split_once(':').unwrap_or((part, ""));
+        format!(
+            "{}(`{}`)",
+            name.trim().trim_end_matches("Strip"),
+            Vec::from_iter(super::split_list(arguments)).join("`, `")
+        )
+    };
+    Vec::from_iter(text.split(';').filter(|part| !part.trim().is_empty()).map(call)).join(" && ")
 }
 
-impl Parser<'_> {
-    fn take(&mut self, token: &str) -> bool {
-        self.rest.trim_start().strip_prefix(token).map(|rest| self.rest = rest).is_some()
-    }
+fn constant(holds: bool) -> Rule {
+    if holds { Rule::ALWAYS } else { Rule::NEVER }
+}
 
-    fn any(&mut self, depth: usize) -> Matches {
-        let mut matches = Vec::new();
-        loop {
-            let mut all = self.term(depth)?;
-            while self.take("&&") {
-                all = both(&all, &self.term(depth)?)?;
-            }
-            matches.extend(all);
-            if !self.take("||") {
-                return both(&matches, &[Match::default()]);
-            }
+/// Version 2 allows several arguments, and templates such as `/users/{id:[0-9]+}`.
+fn meaning(Call { name, arguments, .. }: Call<'_>, host: &str) -> Result<Rule, RuleError> {
+    let is_host = |pattern: &str| Ok(constant(pattern.parse::<Pattern>()?.0.is_match(host)));
+    let single = |argument: &&str| match (
+        name,
+        template(argument, if name == "hostregexp" { "[^.]+" } else { "[^/]+" }),
+    ) {
+        ("host" | "hostheader", _) => {
+            Ok(constant(*argument == "*" || HostName::new(argument).is_ok_and(|name| name.matches(host))))
         }
+        ("hostregexp", Some(pattern)) => is_host(&format!("(?i)^{pattern}$")),
+        ("hostregexp", None) => is_host(argument),
+        ("path", Some(pattern)) => Rule::matcher("pathregexp", &[&format!("^{pattern}$")]),
+        ("pathprefix", Some(pattern)) => Rule::matcher("pathregexp", &[&format!("^{pattern}")]),
+        ("pathprefix", None) if *argument == "/" => Ok(Rule::ALWAYS),
+        ("query", Some(_)) => Err(RuleError::Matcher(name.to_owned())),
+        ("query", None) => Rule::matcher(name, &Vec::from_iter(argument.splitn(2, '='))),
+        _ => Rule::matcher(name, &[argument]),
+    };
+    let each = || arguments.iter().map(single).collect::<Result<Vec<_>, _>>();
+    match name {
+        "query" if arguments[0].contains('=') => Ok(Rule::all(&each()?)),
+        "header" | "headers" | "headerregexp" | "headersregexp" | "query" | "queryregexp" => {
+            Rule::matcher(&name.replace("headers", "header"), arguments)
+        }
+        _ => Ok(Rule::any(&each()?)),
     }
+}
 
-    fn term(&mut self, depth: usize) -> Matches {
-        if self.take("!") {
-            return Err("routes have no negation".to_owned());
-        }
-        if depth < MAX_DEPTH && self.take("(") {
-            let matches = self.any(depth + 1)?;
-            return if self.take(")") { Ok(matches) } else { Err(INVALID.to_owned()) };
-        }
-        let (name, rest) = self.rest.split_once('(').ok_or(INVALID)?;
-        self.rest = rest;
-        let mut arguments = Vec::new();
-        while !self.take(")") {
-            let quote = ["`", "\""].into_iter().find(|quote| self.take(quote)).ok_or(INVALID)?;
-            let (argument, rest) = self.rest.split_once(quote).ok_or(INVALID)?;
-            arguments.push(argument);
-            self.rest = rest;
-            self.take(",");
-        }
-        if arguments.is_empty() { Err(INVALID.to_owned()) } else { matcher(name.trim(), &arguments) }
-    }
+/// Returns the regular expression of a text with `{name}` or `{name:pattern}`. `None` for other texts.
+fn template(text: &str, default: &str) -> Option<String> {
+    let (before, rest) = text
+        .split_once('{')
+        .filter(|(_, rest)| !rest.trim_start_matches(char::is_numeric).starts_with([',', '}']))?;
+    let mut depth = 1;
+    let (variable, after) = rest.split_once(|c| {
+        depth += i32::from(c == '{') - i32::from(c == '}');
+        depth == 0
+    })?;
+    let pattern = variable.split_once(':').map_or(default, |(_, pattern)| pattern);
+    let after = template(after, default).unwrap_or_else(|| regex_lite::escape(after));
+    Some(format!("{}(?:{pattern}){after}", regex_lite::escape(before)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn urls(matches: Matches) -> Result<String, String> {
-        let url = |found: &Match| format!("{}{}", found.host.as_deref().unwrap_or("*"), found.path);
-        Ok(matches?.iter().map(url).collect::<Vec<_>>().join(" "))
-    }
-
     #[test]
-    fn expands_rules_to_their_alternatives() {
-        let nested = "(Host(`A`) || Host(`b`, \"c\")) && PathPrefix(`/x`) || Path(`/y`)";
-        assert_eq!(urls(parse(nested)).unwrap(), "a/x b/x c/x */y");
-        assert_eq!(urls(parse_first_version("Host:a, b;PathPrefixStrip:/x")).unwrap(), "a/x b/x");
-    }
-
-    #[test]
-    fn refuses_rules_that_routes_would_widen() {
-        for rule in [
-            "Host(`a`) && !Path(`/x`)",
-            "Host(`a`) && Method(`GET`)",
-            "Host(`a`",
-            "Host(`a`) x",
-            &"(".repeat(99_999),
+    fn specializes_the_rules_of_all_versions_for_a_host() {
+        for (text, expected) in [
+            ("(Host(`A.test`) || Host(`b`, \"c\")) && PathPrefix(`/x`) || Host(`b`)", "PathPrefix(`/x`)"),
+            ("HostRegexp(`{any:.+}.test`) && Path(`/u/{id:[0-9]{2}}`)", "PathRegexp(`^/u/(?:[0-9]{2})$`)"),
+            (
+                "Query(`a=1`, `b=2`) && Headers(`K`, `v`)",
+                "Query(`a`, `1`) && Query(`b`, `2`) && Header(`k`, `v`)",
+            ),
+            (&of_first_version("Host:a.test, b;PathPrefixStrip:/x"), "PathPrefix(`/x`)"),
         ] {
-            assert!(parse(rule).is_err(), "{rule}");
+            assert_eq!(for_host(text, "a.test").unwrap().rule.to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn an_unknown_matcher_widens_a_rule_whether_it_is_negated_or_not() {
+        for text in ["Path(`/x`) && Country(`fr`)", "Path(`/x`) && !Country(`fr`)"] {
+            let found = for_host(text, "a.test").unwrap();
+            assert!(found.doubt.is_some() && found.rule.to_string() == "Path(`/x`)", "{text}");
         }
     }
 }

@@ -1,26 +1,41 @@
 //! The parts of Traefik's own configuration that restrict access: from the `command`, `environment` and `ports` of its
-//! service. If a project has several such services, the restrictions of all apply.
+//! service, and from its files. If a project has several such services, the restrictions of all apply.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use super::effects::setting;
 use super::routers::Router;
-use super::{Label, OWN_ROUTES, grouped, split_list};
+use super::{Label, NAME_FILES, OWN_ROUTES, files::Configuration, grouped, split_list};
 use crate::translate::field::Field;
 
 pub(super) struct Settings<'a> {
-    proxies: Vec<Field<'a>>,
+    pub(super) proxies: Vec<Field<'a>>,
     /// The options, with keys such as `entrypoints.web.address`.
     options: Vec<Label<'a>>,
+    files: &'a Configuration<'a>,
+}
+
+/// Returns the services that run Traefik.
+pub(super) fn proxies<'a>(root: Field<'a>, inactive: Field<'a>) -> Vec<Field<'a>> {
+    let is_traefik = |service: &Field<'_>| {
+        let image = service.node.get("image").and_then(|image| image.text()).unwrap_or_default();
+        image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
+            || service.key == "traefik" && !options_of(*service).is_empty()
+    };
+    let active = Vec::from_iter(root.map("services").filter(is_traefik));
+    if active.is_empty() { inactive.entries().filter(is_traefik).collect() } else { active }
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn of(root: Field<'a>) -> Settings<'a> {
-        let is_traefik = |service: &Field<'a>| {
-            let image = service.node.get("image").and_then(|image| image.text()).unwrap_or_default();
-            image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
-        };
-        let proxies: Vec<Field<'a>> = root.map("services").filter(is_traefik).collect();
-        Settings { options: proxies.iter().copied().flat_map(options_of).collect(), proxies }
+    pub(super) fn of(files: &'a Configuration<'a>) -> Settings<'a> {
+        let proxies = files.proxies.clone();
+        let options = proxies.iter().copied().flat_map(options_of).chain(files.labels()).collect();
+        Settings { proxies, options, files }
+    }
+
+    /// Whether an entry point redirects all requests, so that routers for HTTP alone get none.
+    pub(super) fn redirects_http(&self) -> bool {
+        self.options.iter().any(|option| option.key.contains(".http.redirections."))
     }
 
     fn provider_options(&self, name: &str) -> impl Iterator<Item = &Label<'a>> {
@@ -29,32 +44,43 @@ impl<'a> Settings<'a> {
     }
 
     /// Reports the settings that cannot be translated. They matter only if a project has routers.
-    pub(super) fn check(&self) {
-        const FILES: [&str; 4] = ["/traefik.yml", "/traefik.yaml", "/traefik.toml", "/etc/traefik"];
-        let mounts = self.proxies.iter().flat_map(|proxy| proxy.list("volumes").chain(proxy.list("configs")));
-        let is_file = |target: &str| FILES.iter().any(|end| target.trim_end_matches('/').ends_with(end));
-        let mounted = mounts.filter(|mount| mount.text_at("target").is_some_and(is_file));
-        let named =
-            self.options.iter().filter(|option| option.key == "configfile").map(|option| option.field);
-        if let Some(field) = named.chain(mounted).next() {
-            field.warn(
-                "Traefik's configuration file is not read: its restrictions of access do not apply to the routes",
-                format!("if it has middlewares for entry points, or `exposedByDefault: false`, {OWN_ROUTES}"),
+    pub(super) fn check(&self, router: Field<'a>) {
+        let help = format!("{NAME_FILES}; if it restricts nothing, write an empty list");
+        if self.proxies.is_empty() && !self.files.is_complete {
+            router.warn(
+                "Traefik is no part of the project, so restrictions of access at its entry points are lost",
+                &help,
             );
         }
+        for (field, reason) in self.files.unread.iter().filter(|_| !self.files.is_complete) {
+            field.warn(
+                format!(
+                    "Traefik's configuration is not read, so its restrictions of access are lost: {reason}"
+                ),
+                &help,
+            );
+        }
+        let constraints =
+            self.provider_options("constraints").filter(|it| required_label(it.value).is_none());
+        for option in self.global_guards().chain(constraints) {
+            option
+                .field
+                .refuse("this option of Traefik restricts access, and has no translation", OWN_ROUTES);
+        }
+    }
+
+    /// Iterates over the options that restrict all routers, and have no translation.
+    pub(super) fn global_guards(&self) -> impl Iterator<Item = &Label<'a>> {
         // Version 1 has all settings of an entry point in one text.
         let restricts = |option: &&Label<'a>| {
             let text = option.value.to_ascii_lowercase();
             option.key == "entrypoints"
                 && [" auth.", " whitelist", " ca:"].iter().any(|key| text.contains(key))
+                || option.key.starts_with("entrypoints.")
+                    && [".auth.", ".whitelist", ".clientca"].iter().any(|key| option.key.contains(key))
+                || option.key.starts_with("tls.options.default.clientauth")
         };
-        let constraints =
-            self.provider_options("constraints").filter(|it| required_label(it.value).is_none());
-        for option in self.options.iter().filter(restricts).chain(constraints) {
-            option
-                .field
-                .refuse("this option of Traefik restricts access, and has no translation", OWN_ROUTES);
-        }
+        self.options.iter().filter(restricts)
     }
 
     /// Returns the reason why Traefik ignores the labels of a service, if it does.
@@ -71,29 +97,52 @@ impl<'a> Settings<'a> {
         (!required.all(has)).then_some("it lacks the label of Traefik's `constraints`")
     }
 
-    /// Gives a router the restrictions of its entry points. Without a list of them, it has all.
-    pub(super) fn apply(&self, router: &mut Router<'a>) {
-        let defined = grouped(&self.options, "entrypoints.");
-        let names: BTreeSet<String> = match &router.entry_points {
-            Some(label) => split_list(label.value).map(str::to_ascii_lowercase).collect(),
-            None => defined.keys().cloned().collect(),
+    /// Returns the options of each entry point of a router. Without a list of them, it has the default ones.
+    fn entry_points(&self, router: &Router<'a>) -> Vec<Vec<Label<'a>>> {
+        let mut defined = grouped(&self.options, "entrypoints.");
+        let Some(label) = &router.entry_points else {
+            let (defaults, others): (Vec<_>, Vec<_>) =
+                defined.into_values().partition(|options| is_true(setting(options, "asdefault")));
+            return if defaults.is_empty() { others } else { defaults };
         };
-        let mut addresses = Vec::new();
-        for option in names.iter().filter_map(|name| defined.get(name)).flatten() {
+        let names = BTreeSet::from_iter(split_list(label.value).map(str::to_ascii_lowercase));
+        names.iter().map(|name| defined.remove(name).unwrap_or_default()).collect()
+    }
+
+    /// Gives a router the restrictions of its entry points.
+    pub(super) fn apply(&self, router: &mut Router<'a>) {
+        for option in self.entry_points(router).into_iter().flatten() {
+            router.has_tls |= option.key.starts_with("http.tls") && option.value != "false";
             match option.key.as_str() {
-                "address" => addresses.push(option.value),
-                "http.middlewares" => router.middlewares.push(option.clone()),
-                "http.tls.options" if !option.value.starts_with("default") => {
-                    router.options.push(option.clone())
+                "http.middlewares" if router.middlewares.iter().all(|list| list.value != option.value) => {
+                    router.middlewares.insert(0, option)
                 }
+                "http.tls.options" => router.options.push(Label { key: "tls.options".to_owned(), ..option }),
                 _ => {}
             }
         }
-        // Entry points of a configuration file have the usual ports.
-        if addresses.len() < names.len().max(1) {
+        let defined = grouped(&self.options, "tls.options.");
+        let admits_all = |name: &str| {
+            name == "default"
+                || defined
+                    .get(name)
+                    .is_some_and(|options| options.iter().all(|option| !option.key.starts_with("clientauth")))
+        };
+        router.options.retain(|option| {
+            option.key != "tls.options"
+                || !admits_all(option.value.to_ascii_lowercase().trim_end_matches("@file"))
+        });
+    }
+
+    pub(super) fn check_public(&self, router: &Router<'a>) {
+        let mut addresses =
+            Vec::from_iter(self.entry_points(router).iter().map(|options| setting(options, "address")));
+        // Entry points of an unknown configuration have the usual ports.
+        if addresses.is_empty() || addresses.contains(&"") {
             addresses.extend([":80", ":443"]);
         }
-        if !self.proxies.is_empty() && !addresses.iter().any(|address| self.is_public(address)) {
+        addresses.retain(|address| !address.is_empty());
+        if !addresses.iter().any(|address| self.is_public(address)) {
             router.field.refuse(
                 "a route would be public, and Traefik does not publish the router's port on all addresses",
                 OWN_ROUTES,
@@ -112,15 +161,24 @@ impl<'a> Settings<'a> {
             entry.text_at("target") == Some(port) && is_any(entry.text_at("host_ip").unwrap_or_default())
         };
         is_any(host)
-            && self.proxies.iter().any(|proxy| {
-                proxy.text_at("network_mode") == Some("host") || proxy.list("ports").any(leads_there)
-            })
+            && (self.proxies.is_empty()
+                || self.proxies.iter().any(|proxy| {
+                    proxy.text_at("network_mode") == Some("host") || proxy.list("ports").any(leads_there)
+                }))
     }
 }
 
 /// Reads `--key=value`, `--key value` and `--flag`, and variables such as `TRAEFIK_PROVIDERS_DOCKER`.
-fn options_of(proxy: Field<'_>) -> Vec<Label<'_>> {
-    let mut words = proxy.words("entrypoint").chain(proxy.words("command")).peekable();
+pub(super) fn options_of<'a>(proxy: Field<'a>) -> Vec<Label<'a>> {
+    // The argument of `sh -c` has several words.
+    let split = |(field, word): (Field<'a>, &'a str)| {
+        let is_script = !word.starts_with('-') && word.contains("--");
+        let parts = word.split(move |c: char| is_script && c.is_whitespace());
+        parts
+            .filter(|part| !["", "\\"].contains(part))
+            .map(move |part| (field, if is_script { part.trim_matches(['"', '\'']) } else { part }))
+    };
+    let mut words = proxy.words("entrypoint").chain(proxy.words("command")).flat_map(split).peekable();
     let mut options = Vec::new();
     while let Some((field, word)) = words.next() {
         let Some(option) = word.strip_prefix("--") else { continue };
@@ -137,7 +195,7 @@ fn options_of(proxy: Field<'_>) -> Vec<Label<'_>> {
 }
 
 /// The spellings of Go's `strconv.ParseBool`.
-fn is_true(value: &str) -> bool {
+pub(super) fn is_true(value: &str) -> bool {
     ["true", "t", "1"].iter().any(|word| word.eq_ignore_ascii_case(value))
 }
 

@@ -73,7 +73,7 @@ impl Workload {
         if !declared.is_empty() {
             // Unlike a listing of routes, this call does not ask the nodes.
             let ports = routes::setup(&visit.session.client).await?.settings.listeners;
-            let served = found.service.spec.all_routes().filter(|route| route.redirect.is_none());
+            let served = found.service.spec.all_routes().filter(model::Route::is_served);
             let all =
                 served.map(|route| routes::url(&route, ports.http_port.into(), ports.https_port.into()));
             addresses.extend(all.filter(|url| !url.contains('*')).take(MAX_LINKS));

@@ -44,6 +44,18 @@ pub(super) fn routes() -> BoxedStrategy<Vec<Route>> {
         let (timeouts, sticky_cookie, [strip_prefix, compress, access_log, public]) = options;
         Route {
             strip_prefix: strip_prefix && path != "/",
+            rule: public.then(|| "!Method(`GET`) && PathRegexp(`^/a+`)".parse().unwrap()),
+            priority: public.into(),
+            closed: false,
+            image_port: if compress { model::ImagePort::IfLower } else { model::ImagePort::Never },
+            rewrites: Vec::from_iter(compress.then(|| model::Rewrite {
+                pattern: "^/(a)$".parse().unwrap(),
+                to: "/b/${1}".into(),
+                kind: model::RewriteKind::Path,
+            })),
+            request_headers: headers.clone(),
+            user_header: basic_auth.as_ref().map(|_| "X-User".into()),
+            pass_authorization: basic_auth.is_some() && public,
             host,
             path,
             port: None,

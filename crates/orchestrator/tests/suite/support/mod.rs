@@ -70,6 +70,7 @@ impl Cluster {
             expects,
             schedule_from: Some(at),
             stays_stopped: false,
+            keeps_exposure: false,
             author: None,
             at,
             release: None,

@@ -48,6 +48,7 @@ pub(crate) fn apply_of(name: &str, spec: ServiceSpec) -> Apply {
         expects: None,
         schedule_from: None,
         stays_stopped: false,
+        keeps_exposure: false,
         author: None,
         at: Timestamp(0),
         release: None,
