@@ -78,11 +78,14 @@ pub fn service(change: &ServiceChange, detail: Detail) -> String {
     let Some(spec) = change.spec() else { return format!("{name}\n") };
     let closed =
         change.closed_ports().map(|ports| note(&policy::closed_ports_note(&ports))).unwrap_or_default();
+    let access = String::from_iter(
+        change.access_changes().iter().map(|text| format!("  {} {}\n", "access:".yellow(), one_line(text))),
+    );
     let (revision, created, changed) =
         (result.revision, "will be created".green(), "will be changed".yellow());
     let heading = match change.outcome {
         Outcome::Created if detail == Detail::Summary => {
-            return format!("{name} {created}: {}\n{runs}{closed}", summary(spec));
+            return format!("{name} {created}: {}\n{runs}{access}{closed}", summary(spec));
         }
         Outcome::Created => format!("{name} {created}\n"),
         Outcome::Changed if result.rollout || change.declared.is_none() => {
@@ -105,7 +108,7 @@ pub fn service(change: &ServiceChange, detail: Detail) -> String {
     let retry =
         |reason| note(&format!("revision {revision} has failed before, and will be retried: {reason}"));
     let retry = result.earlier_failure.as_ref().map(retry).unwrap_or_default();
-    [heading, fields, retry, runs, forecast::stages(spec, change), closed].concat()
+    [heading, fields, retry, runs, forecast::stages(spec, change), access, closed].concat()
 }
 
 fn comparison(Comparison { revision, changes }: &Comparison) -> String {

@@ -13,6 +13,7 @@ mod prune_tests;
 
 mod architecture;
 mod dry_run;
+mod exposure;
 mod hidden_domains;
 mod moved_routes;
 

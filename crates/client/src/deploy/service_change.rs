@@ -37,8 +37,8 @@ pub struct ServiceChange {
     pub is_retry: bool,
     pub(super) previous: Option<Service>,
     /// Empty if only the spec of `previous` runs.
-    running: Vec<Revision>,
-    namespace_rules: Option<Vec<AllowRule>>,
+    pub(super) running: Vec<Revision>,
+    pub(super) namespace_rules: Option<Vec<AllowRule>>,
     /// The uses of values that stay the same, although their config or secret changes.
     kept_values: Vec<ValueRef>,
 }
