@@ -28,7 +28,7 @@ spec:
 }
 
 /// Returns the IPv6 address of a host.
-fn ipv6_address(hosts: &Hosts, host: u8) -> Ipv6Addr {
+pub(super) fn ipv6_address(hosts: &Hosts, host: u8) -> Ipv6Addr {
     let listing = hosts.run(host, "ip", &["-6", "-o", "address", "show", "dev", "eth0", "scope", "global"]);
     let address = listing.split_whitespace().find_map(|word| word.split_once('/')?.0.parse().ok());
     address.unwrap_or_else(|| panic!("no address: {listing:?}"))

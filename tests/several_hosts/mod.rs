@@ -15,6 +15,7 @@ mod dashboard_access;
 mod database;
 mod deploys;
 mod disk;
+mod exposure;
 mod faults;
 mod host_access;
 mod host_repairs;
