@@ -144,6 +144,8 @@ impl FeatureLevel {
     pub const SITE_MOVES: FeatureLevel = FeatureLevel(22);
     /// Containers, health checks and project files that behave as under Docker.
     pub const COMPOSE_SEMANTICS: FeatureLevel = FeatureLevel(23);
+    /// Lineages of backups, restores in place, deletions that can be taken back, and templates that nodes report.
+    pub const RECOVERY: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

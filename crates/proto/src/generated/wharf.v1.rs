@@ -5688,6 +5688,9 @@ pub mod backup_job {
         pub directory: ::prost::alloc::string::String,
         #[prost(string, tag = "7")]
         pub staging: ::prost::alloc::string::String,
+        /// For a restore in place: the unused copy that the node gives up, once it has found the backup intact.
+        #[prost(fixed64, optional, tag = "8")]
+        pub replaces: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]
