@@ -115,7 +115,7 @@ impl Recovery<'_> {
         self.0.keys().filter_map(BackupSubject::volume).filter(move |key| {
             let (own, others): (Vec<_>, Vec<_>) =
                 mounts().partition(|(namespace, it)| (*namespace, it.volume) == (&key.namespace, &key.name));
-            state.volumes().get(key).is_some_and(|volume| volume.current.id.is_host_folder())
+            state.volumes().get(key).is_some_and(|volume| volume.is_host_folder())
                 && own.iter().any(|(_, own)| others.iter().any(|(_, other)| own.overlaps(*other)))
         })
     }
@@ -135,7 +135,7 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
 }));
         for (key, backup) in self.0.iter().filter_map(|(subject, (_, backup))| subject.volume().zip(*backup))
         {
-            if state.volumes().get(key).is_some_and(|it| it.current.id.is_host_folder()) {
+            if state.volumes().get(key).is_some_and(|it| it.is_host_folder()) {
                 warnings.insert(format!(
                     "{key} becomes a volume: its services no longer use the folder of the host"
                 ));

@@ -70,8 +70,7 @@ impl<'a> GrantCheck<'a> {
         let is_pinned = templates.flat_map(ReplicaTemplate::host_folders).any(|it| *it.volume == key.name);
         // The backups of a folder outlive its volume.
         let was_folder = model::volume_names::is_host_path(&key.name);
-        if !is_pinned && self.state.volumes().get(key).map_or(was_folder, |it| it.current.id.is_host_folder())
-        {
+        if !is_pinned && self.state.volumes().get(key).map_or(was_folder, |it| it.is_host_folder()) {
             return Err(GrantError::HostFolder(key.clone()));
         }
         self.volume(key)

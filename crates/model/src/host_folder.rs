@@ -12,20 +12,6 @@ use std::{
 
 use crate::{CopyId, Creation, Mount, Name, ReplicaTemplate};
 
-/// The upper half of the id of a copy that is a host folder. Unlike a field of the state, it survives the restore of an
-/// older cluster backup, because nodes report it.
-const HOST_FOLDER: u64 = 0x686f_7374;
-
-impl CopyId {
-    pub fn of_host_folder(random: u64) -> CopyId {
-        CopyId(HOST_FOLDER << 32 | random >> 32)
-    }
-
-    pub fn is_host_folder(self) -> bool {
-        self.0 >> 32 == HOST_FOLDER
-    }
-}
-
 /// The mount of a pinned host path.
 #[derive(Clone, Copy, Debug)]
 pub struct HostFolder<'a> {

@@ -73,6 +73,7 @@ pub mod token;
 pub mod trust;
 pub mod value_set;
 pub mod volume;
+mod volume_copy;
 pub mod volume_inventory;
 mod volume_mounts;
 pub mod volume_names;
@@ -172,9 +173,10 @@ pub use value_set::{
     ValueSetKind, Values,
 };
 pub use volume::{
-    CopyProgress, CopyState, IncomingCopy, KeptCopy, OnDrain, Transfer, TransferKey, TransferPhase,
-    TransferPurpose, Volume, VolumeCopy, VolumeKey, VolumeOrders, VolumeReport,
+    CopyProgress, CopyState, IncomingCopy, OnDrain, Transfer, TransferKey, TransferPhase, TransferPurpose,
+    Volume, VolumeKey, VolumeOrders, VolumeReport,
 };
+pub use volume_copy::{CopyKind, CopyRole, KeptCopy, VolumeCopy};
 pub use volume_inventory::{CopyHistory, CurrentCopy, HeldCopy, VolumeGeneration, VolumeInventory};
 pub use volume_mounts::VolumeUse;
 pub use waiting::{BoundVolume, Unplaceable, WaitingOn};

@@ -10,8 +10,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    Bytes, CopyId, CurrentCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, VolumeGeneration,
-    VolumeInventory, id::qualified, quantity::debug_as_display,
+    Bytes, CopyId, CurrentCopy, KeptCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, VolumeCopy,
+    VolumeGeneration, VolumeInventory, id::qualified, quantity::debug_as_display,
 };
 
 /// The unique name of a volume in the cluster, such as `shop/db-data.1`.
@@ -51,13 +51,6 @@ impl fmt::Display for VolumeKey {
 
 debug_as_display!(VolumeKey);
 
-/// A directory on a node with the data of a volume. A copy never moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct VolumeCopy {
-    pub id: CopyId,
-    pub node: NodeId,
-}
-
 /// A volume in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
@@ -90,6 +83,11 @@ impl Volume {
         )
     }
 
+    /// Whether its data is a folder of its node's host.
+    pub fn is_host_folder(&self) -> bool {
+        self.current.id.is_host_folder()
+    }
+
     /// Iterates over the current copy and the kept ones.
     pub fn copies(&self) -> impl Iterator<Item = VolumeCopy> {
         [self.current].into_iter().chain(self.kept.iter().map(|kept| kept.copy))
@@ -99,13 +97,6 @@ impl Volume {
     pub fn keep(&mut self, copy: VolumeCopy, at: Timestamp) {
         self.kept.push(KeptCopy { copy, until: at + Volume::KEPT_FOR });
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeptCopy {
-    pub copy: VolumeCopy,
-    /// The time at which the copy is removed.
-    pub until: Timestamp,
 }
 
 /// The subject of a transfer. Each has at most one at a time.

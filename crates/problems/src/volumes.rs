@@ -27,8 +27,7 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
 
 /// Reports a copy to which a replica has written before it got a volume with `onWrite`.
 fn split_writes(view: &View, key: &VolumeKey) -> Option<Problem> {
-    let unknown = ReportedCopies { state: &view.state, observed: &view.observed }.unknown(key);
-    let copy = unknown.iter().find(|unknown| !unknown.is_partial)?.copy;
+    let copy = ReportedCopies { state: &view.state, observed: &view.observed }.undecided(key).next()?;
     view.state.on_write_users(key).next()?;
     let reason = format!(
         "it lacks what a replica has written to copy {id} on node {}; take these files from its directory, then \

@@ -7,8 +7,8 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    BackupDestination, BackupRecord, BackupSubject, CopyId, Digest, NodeId, PendingRestore, Replica,
-    RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
+    BackupDestination, BackupRecord, BackupSubject, Digest, NodeId, PendingRestore, Replica, RestoreCause,
+    RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
 };
 
 use crate::{State, image_needs::revision_images};
@@ -109,11 +109,6 @@ impl Backups {
         last.chain(self.restores().map(|(_, restore)| restore.backup.as_str())).collect()
     }
 
-    /// Returns the copy that a restore of a volume would write on a node.
-    pub(crate) fn restored_copy(&self, key: &VolumeKey, node: NodeId) -> Option<CopyId> {
-        Some(self.restore(&BackupSubject::Volume(key.clone()))?.copy_on(node))
-    }
-
     /// Iterates over the volumes whose backups were requested for the present revision of a service, and are not made yet.
     pub(crate) fn awaited_by(&self, service: &Service) -> impl Iterator<Item = (&VolumeKey, &BackupRecord)> {
         let awaited =
@@ -152,10 +147,7 @@ impl State {
         match self.mounting_services(key).next() {
             Some(_) => self.backup_users(key).next().is_some(),
             // Without users, the folder of a host is not the cluster's business.
-            None => {
-                !volume.current.id.is_host_folder()
-                    && self.backups.of_volume(key).is_none_or(|it| !it.was_excluded)
-            }
+            None => !volume.is_host_folder() && self.backups.of_volume(key).is_none_or(|it| !it.was_excluded),
         }
     }
 

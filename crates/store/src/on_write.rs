@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    CopyId, Mount, Name, NodeId, Replica, ReplicaTemplate, Revision, Service, ServiceSpec, VolumeCopy,
-    VolumeKey,
+    CopyId, CopyRole, Mount, Name, NodeId, Replica, ReplicaTemplate, Revision, Service, ServiceSpec,
+    VolumeCopy, VolumeKey,
 };
 
 use crate::{ReportedCopies, State};
@@ -54,7 +54,7 @@ impl State {
         let copy = replica.volumes.get(name).zip(replica.node).map(|(id, node)| VolumeCopy { id: *id, node });
         let volume = || revision.template.volume_key(&replica.service, replica.slot, name);
         revision.template.on_write_volumes().any(|mounted| mounted == name)
-            && copy.is_some_and(|copy| !self.volumes.knows(&volume(), copy))
+            && copy.is_some_and(|copy| self.role_of(&volume(), copy) == CopyRole::Unknown)
     }
 
     /// Whether a replica still has a provisional copy of a volume that exists.

@@ -4,7 +4,7 @@
 //! current one in a part of the cluster's history that was lost (`model::volume_inventory`). No replica runs with a volume
 //! that has a newer copy, and no volume is created beside an unknown one. Only users adopt or delete such copies.
 
-use model::{CopyId, CurrentCopy, Desired, HeldCopy, NodeId, Replica, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyRole, CurrentCopy, Desired, HeldCopy, NodeId, Replica, VolumeCopy, VolumeKey};
 
 use crate::{Observations, State};
 
@@ -15,11 +15,12 @@ pub struct ReportedCopies<'a> {
     pub observed: &'a Observations,
 }
 
-/// A copy that a node has and the state does not mention.
+/// A copy that a node has, and that belongs to no volume, transfer or running restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownCopy {
     pub volume: VolumeKey,
     pub copy: VolumeCopy,
+    pub role: CopyRole,
     /// See [`HeldCopy::is_partial`].
     pub is_partial: bool,
 }
@@ -38,13 +39,27 @@ impl<'a> ReportedCopies<'a> {
         let current = self.state.volumes().get(volume).map(|known| known.current.id);
         // A host that has joined again is in the reports under its former id as well.
         let is_former = |copy: &VolumeCopy| Some(copy.id) == current && self.is_lost(copy.node);
-        let unknown = self
-            .held(volume)
-            .filter(|(copy, _)| !self.state.volumes().knows(volume, *copy) && !is_former(copy))
-            .filter(|(copy, _)| self.state.backups.restored_copy(volume, copy.node) != Some(copy.id));
-        unknown
-            .map(|(copy, held)| UnknownCopy { volume: volume.clone(), copy, is_partial: held.is_partial })
-            .collect()
+        let unknown = self.held(volume).filter(|(copy, _)| !is_former(copy)).filter_map(|(copy, held)| {
+            match self.state.role_of(volume, copy) {
+                role @ (CopyRole::Unknown | CopyRole::Abandoned | CopyRole::Deleted) => {
+                    Some(UnknownCopy { volume: volume.clone(), copy, role, is_partial: held.is_partial })
+                }
+                CopyRole::Incoming
+                | CopyRole::Restoring
+                | CopyRole::Current
+                | CopyRole::Kept
+                | CopyRole::Unwanted => None,
+            }
+        });
+        unknown.collect()
+    }
+
+    /// Returns the complete unknown copies that stay until a user decides.
+    pub fn undecided(self, volume: &VolumeKey) -> impl Iterator<Item = VolumeCopy> {
+        let complete = self.unknown(volume).into_iter().filter(|unknown| !unknown.is_partial);
+        complete
+            .map(|unknown| unknown.copy)
+            .filter(move |copy| self.state.volumes.expiry_of(copy.id).is_none())
     }
 
     /// Returns the unknown copies of all volumes, ordered by volume.
@@ -84,13 +99,7 @@ impl<'a> ReportedCopies<'a> {
         if current.is_some_and(|current| !self.is_lost(current.node)) {
             return Vec::new();
         }
-        let complete = self.unknown(volume).into_iter().filter(|unknown| !unknown.is_partial);
-        complete
-            .map(|unknown| unknown.copy)
-            .filter(|copy| current.is_none_or(|current| current.id == copy.id))
-            // A preview that is deployed again begins without data.
-            .filter(|copy| self.state.volumes.expiry_of(copy.id).is_none())
-            .collect()
+        self.undecided(volume).filter(|copy| current.is_none_or(|current| current.id == copy.id)).collect()
     }
 
     fn is_lost(self, node: NodeId) -> bool {

@@ -105,7 +105,7 @@ impl State {
                 .filter(move |other| other.overlaps(folder))
                 .map(|other| VolumeKey::of_slot(&service.key, Slot::FIRST, other.volume))
         });
-        all.filter(|key| self.volumes.get(key).is_none_or(|volume| volume.current.id.is_host_folder()))
+        all.filter(|key| self.volumes.get(key).is_none_or(|volume| volume.is_host_folder()))
     }
 
     /// Whether the own volumes of a slot belong to the group of a service. Those of removed slots stay where they are.

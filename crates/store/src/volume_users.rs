@@ -143,8 +143,7 @@ impl State {
                 let Mount::HostPath { pin: Some(name), .. } = mount else { return false };
                 let volume = self.volumes.get(&VolumeKey::of_slot(&service.key, Slot::FIRST, name));
                 let can_leave = earlier.volumes().is_empty() && self.nodes().nth(1).is_some();
-                old.volume().is_none()
-                    && volume.is_some_and(|it| can_leave || !it.current.id.is_host_folder())
+                old.volume().is_none() && volume.is_some_and(|it| can_leave || !it.is_host_folder())
             }
         };
         self.target_template(service)?.mounts().find(is_hidden).map(Mount::target)

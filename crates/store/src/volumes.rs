@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    CopyId, Desired, FeatureLevel, KeptCopy, Name, Node, NodeId, Replica, ReplicaTemplate, Scheduling,
-    ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy, VolumeGeneration,
-    VolumeKey, VolumeUse,
+    CopyId, CopyRole, Desired, FeatureLevel, KeptCopy, Name, Node, NodeId, Replica, ReplicaTemplate,
+    Scheduling, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy,
+    VolumeGeneration, VolumeKey, VolumeUse,
 };
 
 use crate::State;
@@ -114,13 +114,6 @@ impl Volumes {
             .any(|transfer| !transfer.has_failed() && transfer.copies.values().any(|id| *id == copy))
     }
 
-    /// Whether a copy is the current or a kept one of its volume, is being made, or is being deleted.
-    pub fn knows(&self, volume: &VolumeKey, copy: VolumeCopy) -> bool {
-        self.get(volume).is_some_and(|volume| volume.copies().any(|known| known == copy))
-            || self.is_incoming(copy.id)
-            || self.is_unwanted(copy)
-    }
-
     pub fn expiring(&self) -> impl Iterator<Item = &KeptCopy> {
         self.expiring.values()
     }
@@ -194,6 +187,27 @@ fn has_users(transfer: &Transfer) -> bool {
 impl State {
     pub fn volumes(&self) -> &Volumes {
         &self.volumes
+    }
+
+    pub fn role_of(&self, volume: &VolumeKey, copy: VolumeCopy) -> CopyRole {
+        match self.volumes.get(volume) {
+            Some(known) if known.current == copy => return CopyRole::Current,
+            Some(known) if known.copies().any(|kept| kept == copy) => return CopyRole::Kept,
+            Some(_) | None => {}
+        }
+        if self.volumes.is_incoming(copy.id) {
+            return CopyRole::Incoming;
+        }
+        if self.volumes.is_unwanted(copy) {
+            return CopyRole::Unwanted;
+        }
+        let restore = self.backups.of_volume(volume).and_then(|record| record.restore.as_ref());
+        match restore.filter(|restore| restore.copy_on(copy.node) == copy.id) {
+            Some(restore) if restore.is_active() => CopyRole::Restoring,
+            Some(_) => CopyRole::Abandoned,
+            None if self.volumes.expiry_of(copy.id).is_some() => CopyRole::Deleted,
+            None => CopyRole::Unknown,
+        }
     }
 
     /// Returns the transfer that concerns a replica, or else the last one that failed.

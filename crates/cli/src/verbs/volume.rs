@@ -38,7 +38,7 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let found = find(client, global, &name).await?;
             let key = &found.volume.key;
             // That request would convert it.
-            if found.volume.current.id.is_host_folder() && node.as_ref() == Some(&found.node) {
+            if found.volume.is_host_folder() && node.as_ref() == Some(&found.node) {
                 return Err(Failure::new(format!("{key} is a folder of that node already")));
             }
             return moves::start(client, key, node, wait).await;

@@ -34,7 +34,7 @@ pub(super) fn volumes<'a>(
     workloads: impl Iterator<Item = Workload<'a>>,
 ) -> VolumeUse {
     let mut by_name: BTreeMap<&Name, Named<'_>> = BTreeMap::new();
-    for volume in state.volumes().of_namespace(namespace).filter(|it| !it.current.id.is_host_folder()) {
+    for volume in state.volumes().of_namespace(namespace).filter(|it| !it.is_host_folder()) {
         by_name.entry(&volume.key.name).or_default().stored.push(volume);
     }
     for Workload { service, slots, replicas, templates } in workloads {

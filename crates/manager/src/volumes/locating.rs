@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    CopyId, Desired, FeatureLevel, FolderSurvey, HostFolder, IdSource, ImageRef, ImageVolumes, Mount, Name,
-    Node, NodeFacts, NodeId, ReplicaTemplate, ServiceKey, ServiceSpec, Slot, Timestamp, VolumeCopy,
-    VolumeKey, image_volumes::is_expendable, volume_names::is_anonymous,
+    CopyId, CopyKind, Desired, FeatureLevel, FolderSurvey, HostFolder, IdSource, ImageRef, ImageVolumes,
+    Mount, Name, Node, NodeFacts, NodeId, ReplicaTemplate, ServiceKey, ServiceSpec, Slot, Timestamp,
+    VolumeCopy, VolumeKey, image_volumes::is_expendable, volume_names::is_anonymous,
 };
 use store::{Apply, Command, ReportedCopies, State, VolumeChange};
 
@@ -127,7 +127,9 @@ fn locate(
         located.warnings.extend(warning.map(|text| (folder.users[0].service.clone(), text)));
         if let Some(node) = node.map(|node| node.info.id) {
             chosen.push((folder, node));
-            located.copies.insert(volume, VolumeCopy { id: CopyId::of_host_folder(ids.next_u64()), node });
+            located
+                .copies
+                .insert(volume, VolumeCopy { id: CopyId::new(CopyKind::HostFolder, ids.next_u64()), node });
         }
     }
     Ok(located)

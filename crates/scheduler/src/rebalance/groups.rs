@@ -23,8 +23,7 @@ impl Planner {
         let state = inputs.state;
         let mut transfers = group.volumes.iter().filter_map(|volume| state.volumes().transfer_of(volume));
         let mut known = group.volumes.iter().filter_map(|volume| state.volumes().get(volume));
-        if transfers.any(|transfer| !transfer.has_failed()) || known.any(|it| it.current.id.is_host_folder())
-        {
+        if transfers.any(|transfer| !transfer.has_failed()) || known.any(|it| it.is_host_folder()) {
             return;
         }
         let (mut replicas, mut is_misplaced, mut first_obstacle) = (Vec::new(), false, None);

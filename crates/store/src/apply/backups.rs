@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, NodeId, PendingRestore, RestoreCause,
-    RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy, VolumeKey,
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyRole, NodeId, PendingRestore,
+    RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy, VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -140,7 +140,7 @@ impl State {
                 restore.failure = Some(next_failure(&restore.failure, reason.clone(), wall));
             }
         }
-        copies.retain(|key, _| self.backups.restored_copy(key, node).is_none());
+        copies.retain(|key, id| self.role_of(key, VolumeCopy { id: *id, node }) != CopyRole::Restoring);
         Ok(self.discard_copies(copies.into_values().map(|id| VolumeCopy { id, node })))
     }
 

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    BackupSubject, CopyId, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica, ServiceKey,
-    Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeGeneration,
-    VolumeKey,
+    BackupSubject, CopyId, CopyKind, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica,
+    ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy,
+    VolumeGeneration, VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -65,7 +65,8 @@ impl State {
         let copies = bound.into_iter().map(|(copy, key)| {
             let is_folder =
                 sized.iter().flat_map(|it| it.template.host_folders()).any(|it| *it.volume == key.name);
-            let new = if is_folder { CopyId::of_host_folder(ids.next_u64()) } else { CopyId(ids.next_u64()) };
+            let kind = if is_folder { CopyKind::HostFolder } else { CopyKind::Directory };
+            let new = CopyId::new(kind, ids.next_u64());
             let id = copy.map_or(new, |copy| copy.id);
             if copy.is_none() {
                 self.set_current(key.clone(), VolumeCopy { id, node }, at);

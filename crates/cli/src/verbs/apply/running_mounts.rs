@@ -188,7 +188,7 @@ impl Change<'_> {
 
     fn is_converted(&self, folder: &Name) -> bool {
         let mut all = self.deployed.volumes_in(&self.project.namespace).map(|it| &it.volume);
-        all.any(|it| it.key.name == *folder && !it.current.id.is_host_folder())
+        all.any(|it| it.key.name == *folder && !it.is_host_folder())
     }
 
     /// Whether the container of a mount becomes a new service.

@@ -49,7 +49,7 @@ pub(super) async fn start(
 /// Copies a host folder into an ordinary volume, by a move to its own node.
 pub(super) async fn convert(client: &mut Client, found: VolumeView) -> Result<Code, Failure> {
     let key = &found.volume.key;
-    if !found.volume.current.id.is_host_folder() {
+    if !found.volume.is_host_folder() {
         return Err(Failure::new(format!("{key} is no folder of a host, but a volume already")));
     }
     let code = start(client, key, Some(found.node.clone()), true).await?;
