@@ -27,6 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "manager",
         &[
+            "backups",
             "backoff",
             "trust",
             "manifest",
@@ -43,7 +44,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("trust", &["model", "durable_file"]),
     ("oidc", &["model"]),
     ("certificates", &["error_chain", "backoff", "model", "store", "trust"]),
-    ("backups", &["backoff", "model", "store", "scheduler"]),
+    ("backups", &["backoff", "model", "reference", "store", "scheduler"]),
     ("problems", &["backups", "model", "store", "manager", "trust", "certificates"]),
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),

@@ -1,9 +1,15 @@
-//! The decisions about off-site backups: which task runs when and where, which backups stay, and which ones return.
+//! The decisions about data: the steps of moves, restores and backups, and the copies and backups that stay.
 //!
-//! Pure. `server/src/leader/backups` executes the tasks through agents, and the crate `repository` does their work. Each
-//! task can be interrupted and repeated, and a new leader finds all of them in the replicated state.
+//! Pure. The manager proposes the changes of copies, whose roles `model/src/volume_copy.rs` draws.
+//! `server/src/leader/backups` executes the tasks at the destination through agents. Each step can be interrupted and
+//! repeated, and a new leader finds all of them in the replicated state.
 //!
-//! Start reading at [`Planner`]; then `schedule`, `retention` and `recovery`.
+//! For copies, read `transfers`, `removals` and `orders`. For the destination, start at [`Planner`].
+
+mod transfers;
+
+mod orders;
+mod removals;
 
 mod planner;
 mod schedule;
@@ -14,7 +20,10 @@ mod retention;
 mod restore_nodes;
 pub mod tags;
 
+pub use orders::volume_orders;
 pub use planner::{Planner, Task, Work};
 pub use recovery::{Choice, Recovery};
+pub use removals::removals;
 pub use retention::expired;
 pub use schedule::{Now, due_at, is_overdue};
+pub use transfers::{holds_attempts, next_change, paused_writer};

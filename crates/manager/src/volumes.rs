@@ -1,4 +1,4 @@
-//! Volumes: the orders for the nodes, their reports, and the removal of copies.
+//! Volumes: takes the reports of nodes, and proposes the changes that the planner decides.
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 //! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
@@ -9,19 +9,14 @@ mod on_write;
 mod requests;
 mod transfers;
 
-use std::collections::BTreeSet;
-
-use model::{
-    CopyId, CurrentCopy, FeatureLevel, IncomingCopy, KeptCopy, NodeId, Timestamp, TransferPurpose, Volume,
-    VolumeCopy, VolumeInventory, VolumeOrders, VolumeReport,
-};
+use model::{CopyId, NodeId, Timestamp, VolumeCopy, VolumeInventory, VolumeReport};
 use store::{Command, ReportedCopies, VolumeChange};
 
+pub(crate) use backups::{holds_attempts, volume_orders};
 pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
 pub(crate) use locating::{Located, add_image_volumes};
 pub(crate) use requests::plan_transfer;
-pub(crate) use transfers::holds_attempts;
 
 use crate::{Codec, Manager, SessionId, proposals::Origin};
 
@@ -65,23 +60,12 @@ impl<C: Codec> Manager<C> {
             return;
         }
         self.adopt_written(now);
+        for change in backups::removals(self.proposed_copies(), now) {
+            self.change_volumes(now, change);
+        }
         let state = self.proposed_state();
         if state.volumes().iter().next().is_none() && !state.volumes().have_deadlines() {
             return;
-        }
-        let kept = state.volumes().iter().flat_map(|volume| &volume.kept).chain(state.volumes().expiring());
-        // The copy on a node that is down can have the newest data of a restored volume.
-        let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
-        let is_over = |kept: &&KeptCopy| kept.until <= now && !is_down(kept.copy.node);
-        let copies: Vec<VolumeCopy> = kept.filter(is_over).map(|kept| kept.copy).collect();
-        let nodes: BTreeSet<NodeId> = state.volumes().unwanted().map(|copy| copy.node).collect();
-        let rescued: Vec<CopyId> =
-            nodes.into_iter().flat_map(|node| newer_unwanted(self.proposed_copies(), node)).collect();
-        if !copies.is_empty() {
-            self.change_volumes(now, VolumeChange::Discard { copies });
-        }
-        if !rescued.is_empty() {
-            self.change_volumes(now, VolumeChange::Forget { copies: rescued });
         }
         self.move_from_draining_nodes(now);
         self.gather_written(now);
@@ -103,51 +87,4 @@ impl<C: Codec> Manager<C> {
             tracing::debug!(%error, "a change of volumes could not be proposed; the next tick tries again");
         }
     }
-}
-
-/// Returns the copies on a node that the state wants deleted, although they have the newest data. A cluster backup can
-/// contain a transfer that fails after the restore, and that had succeeded before.
-fn newer_unwanted(copies: ReportedCopies<'_>, node: NodeId) -> Vec<CopyId> {
-    let held = copies.observed.inventory(node).into_iter().flat_map(|inventory| &inventory.copies);
-    let held = held.flat_map(|(volume, held)| held.iter().map(move |held| (volume, held.id)));
-    let unwanted = held.filter(|(_, id)| copies.state.volumes().is_unwanted(VolumeCopy { id: *id, node }));
-    unwanted.filter(|(volume, id)| copies.newer(volume) == Some(*id)).map(|(_, id)| id).collect()
-}
-
-/// Returns everything that a node has to do for volumes.
-pub(crate) fn volume_orders(copies: ReportedCopies<'_>, node: NodeId) -> VolumeOrders {
-    let ReportedCopies { state, observed } = copies;
-    let volumes = state.volumes();
-    let mut orders = VolumeOrders::default();
-    let newer = newer_unwanted(copies, node);
-    let unwanted = volumes.unwanted().filter(|copy| copy.node == node && !newer.contains(&copy.id));
-    orders.unwanted.extend(unwanted.map(|copy| copy.id));
-    for transfer in volumes.transfers().filter(|transfer| !transfer.has_failed()) {
-        if transfer.purpose == TransferPurpose::Restore || transfers::has_outdated_source(copies, transfer) {
-            continue;
-        }
-        let is_final = transfer.is_switching() && transfers::is_released(copies, transfer);
-        for (key, id) in &transfer.copies {
-            let Some(volume) = volumes.get(key) else { continue };
-            let from = volume.current;
-            if transfer.to == node {
-                orders.incoming.push(IncomingCopy { id: *id, volume: volume.key.clone(), from, is_final });
-            } else if from.node == node {
-                orders.outgoing.push((from.id, transfer.to));
-            }
-        }
-    }
-    let level = observed.node(node).map(|report| report.level).unwrap_or_default();
-    if level.min(state.level()) >= FeatureLevel::COPY_REPORTS {
-        let is_reported = |volume: &Volume| {
-            observed.inventory(node).is_some_and(|inventory| inventory.copies.contains_key(&volume.key))
-        };
-        let held = volumes
-            .iter()
-            .filter(|volume| volume.copies().any(|copy| copy.node == node) || is_reported(volume));
-        orders.current.extend(held.map(|volume| {
-            (volume.key.clone(), CurrentCopy { generation: volume.generation, id: volume.current.id })
-        }));
-    }
-    orders
 }

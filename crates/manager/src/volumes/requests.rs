@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backups::paused_writer;
 use model::{
     CopyId, Desired, FeatureLevel, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, VolumeCopy, VolumeKey,
 };
 use store::{GroupUser, Rejected, ReportedCopies, State, VolumeChange, VolumeGroup};
 
-use super::{explain_conflict, transfers::paused_writer};
+use super::explain_conflict;
 use crate::{Codec, Manager, RequestError, VolumeError, VolumeRequest};
 
 /// A transfer that is possible now.

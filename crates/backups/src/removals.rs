@@ -1,0 +1,34 @@
+//! Finds the copies that are no longer needed.
+
+use std::collections::BTreeSet;
+
+use model::{CopyId, KeptCopy, NodeId, Timestamp, VolumeCopy};
+use store::{ReportedCopies, VolumeChange};
+
+/// Returns the changes that begin the deletion of copies, or take it back.
+pub fn removals(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeChange> {
+    let copies = needless(cluster, now);
+    let nodes: BTreeSet<NodeId> = cluster.state.volumes().unwanted().map(|copy| copy.node).collect();
+    let rescued: Vec<CopyId> = nodes.into_iter().flat_map(|node| newer_unwanted(cluster, node)).collect();
+    let discard = (!copies.is_empty()).then_some(VolumeChange::Discard { copies });
+    let forget = (!rescued.is_empty()).then_some(VolumeChange::Forget { copies: rescued });
+    discard.into_iter().chain(forget).collect()
+}
+
+fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
+    let state = cluster.state;
+    let kept = state.volumes().iter().flat_map(|volume| &volume.kept).chain(state.volumes().expiring());
+    // The copy on a node that is down can have the newest data of a restored volume.
+    let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
+    let is_over = |kept: &&KeptCopy| kept.until <= now && !is_down(kept.copy.node);
+    kept.filter(is_over).map(|kept| kept.copy).collect()
+}
+
+/// Returns the copies on a node that the state wants deleted, although they have the newest data. A cluster backup can
+/// contain a transfer that fails after the restore, and that had succeeded before.
+pub(crate) fn newer_unwanted(copies: ReportedCopies<'_>, node: NodeId) -> Vec<CopyId> {
+    let held = copies.observed.inventory(node).into_iter().flat_map(|inventory| &inventory.copies);
+    let held = held.flat_map(|(volume, held)| held.iter().map(move |held| (volume, held.id)));
+    let unwanted = held.filter(|(_, id)| copies.state.volumes().is_unwanted(VolumeCopy { id: *id, node }));
+    unwanted.filter(|(volume, id)| copies.newer(volume) == Some(*id)).map(|(_, id)| id).collect()
+}
