@@ -79,7 +79,10 @@ impl Recovery<'_> {
     ) -> BTreeMap<BackupSubject, PendingRestore> {
         let restores = self.0.iter().filter_map(|(subject, (source, backup))| {
             let (id, backup, source) = (ids.next_u64(), (*backup)?.id.clone(), source.clone());
-            Some((subject.clone(), PendingRestore { id, backup, source, node, cause, failure: None }))
+            Some((
+                subject.clone(),
+                PendingRestore { id, backup, source, node, cause, failure: None, data_time: None },
+            ))
         });
         restores.collect()
     }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    CopyId, Digest, Mount, Name, NodeId, RevisionNumber, Schedule, SecretText, Slot, Timestamp, Version,
-    VolumeKey,
+    ClusterId, CopyId, Digest, FeatureLevel, Mount, Name, NodeId, RevisionNumber, Schedule, SecretText, Slot,
+    Timestamp, Version, VolumeKey,
 };
 
 /// The wishes of a service for the backups of its volumes.
@@ -19,7 +19,7 @@ pub struct BackupPolicy {
     pub enabled: bool,
     /// Names of volumes, or targets of their mounts.
     pub exclude: Vec<String>,
-    /// A cron expression. `None`: [`BackupPolicy::DAILY`].
+    /// A cron expression. `None`: that of the destination.
     pub schedule: Option<String>,
     pub time_zone: String,
     /// `None`: [`Retention::USUAL`].
@@ -97,6 +97,8 @@ pub struct BackupStorage {
     pub secret_key: SecretText,
     /// Further CA certificates, in PEM.
     pub ca: Option<String>,
+    /// Belongs to temporary keys.
+    pub session_token: Option<SecretText>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +112,70 @@ pub struct BackupDestination {
     pub is_drill: bool,
     /// The time of day of the setup.
     pub since: Timestamp,
+    /// Whether this cluster is a copy that only reads the destination. Unlike a drill, it reaches the outside.
+    pub is_copy: bool,
+    pub lineage: Lineage,
+    /// The cluster's time at which it was recovered from this destination.
+    pub recovered_at: Option<Timestamp>,
+    /// The cron expression for volumes whose services state none. `None`: [`BackupPolicy::DAILY`].
+    pub schedule: Option<String>,
+    /// The destination before this one.
+    pub earlier_location: Option<String>,
+}
+
+impl BackupDestination {
+    /// Returns a destination that lacks its master key.
+    pub fn new(storage: BackupStorage, recovery_key: SecretText, since: Timestamp) -> BackupDestination {
+        BackupDestination {
+            storage,
+            recovery_key,
+            master_key: SecretText(String::new()),
+            is_drill: false,
+            since,
+            is_copy: false,
+            lineage: Lineage::default(),
+            recovered_at: None,
+            schedule: None,
+            earlier_location: None,
+        }
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_drill || self.is_copy
+    }
+
+    pub fn needs(&self) -> FeatureLevel {
+        let BackupDestination {
+            storage,
+            recovery_key: _,
+            master_key: _,
+            is_drill: _,
+            since: _,
+            is_copy,
+            lineage,
+            recovered_at,
+            schedule,
+            earlier_location,
+        } = self;
+        let newer = [
+            storage.session_token.is_some(),
+            *is_copy,
+            *lineage != Lineage::default(),
+            recovered_at.is_some(),
+            schedule.is_some(),
+            earlier_location.is_some(),
+        ];
+        if newer.contains(&true) { FeatureLevel::RECOVERY } else { FeatureLevel::BACKUPS }
+    }
+}
+
+/// The place of a cluster among those that have used a destination. The first one has the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// The [`StoredBackup::sequence`] at which it took the destination over.
+    pub since: u64,
+    /// The clusters whose backups it has inherited, each with the sequence of the last such backup.
+    pub ancestors: BTreeMap<ClusterId, u64>,
 }
 
 /// An object that is backed up, or a regular task for the whole destination. Its text is its path in the repository.
@@ -190,6 +256,20 @@ pub struct StoredBackup {
     /// The images without which the services of a state cannot run.
     pub needs: BTreeSet<Digest>,
     pub bytes: u64,
+    pub details: BackupDetails,
+}
+
+/// The facts about a backup that states below [`FeatureLevel::RECOVERY`] do not store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupDetails {
+    /// The cluster that has made it.
+    pub cluster: Option<ClusterId>,
+    pub lineage: Lineage,
+    /// See [`crate::DataTimes`].
+    pub data_time: Option<Timestamp>,
+    pub is_of_preview: bool,
+    /// Some of the files that a program outside of the cluster changed while they were read.
+    pub changed: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -206,6 +286,8 @@ pub struct BackupRecord {
     /// Whether the last user of a volume had opted out when it was deleted.
     pub was_excluded: bool,
     pub restore: Option<PendingRestore>,
+    /// Whether the volume was lost without a backup, and has not been created again.
+    pub was_lost: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,6 +311,8 @@ pub struct PendingRestore {
     pub node: Option<NodeId>,
     pub cause: RestoreCause,
     pub failure: Option<BackupFailure>,
+    /// See [`crate::DataTimes`].
+    pub data_time: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,6 +323,8 @@ pub enum RestoreCause {
     LostHost,
     /// Like `LostHost`, and the whole namespace waits until it succeeds or is cancelled.
     LostCluster,
+    /// Like `LostHost`, and the node gives up the present data first.
+    InPlace,
 }
 
 impl PendingRestore {
@@ -246,7 +332,7 @@ impl PendingRestore {
         self.failure.is_none() || self.cause != RestoreCause::Request
     }
 
-    /// Returns the copy that a node writes. Each attempt on that node replaces the remains of the last one.
+    /// Returns the copy that a node writes. Each attempt on that node continues the last one.
     pub fn copy_on(&self, node: NodeId) -> CopyId {
         CopyId(self.id ^ node.0)
     }

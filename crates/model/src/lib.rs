@@ -85,8 +85,8 @@ pub use amount::Amount;
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
 pub use backup::{
-    BackupDestination, BackupFailure, BackupPolicy, BackupRecord, BackupStorage, BackupSubject,
-    BackupSubjectError, PendingRestore, RestoreCause, Retention, StoredBackup,
+    BackupDestination, BackupDetails, BackupFailure, BackupPolicy, BackupRecord, BackupStorage,
+    BackupSubject, BackupSubjectError, Lineage, PendingRestore, RestoreCause, Retention, StoredBackup,
 };
 pub use certificate::{
     Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
@@ -176,7 +176,7 @@ pub use volume::{
     CopyProgress, CopyState, IncomingCopy, OnDrain, Transfer, TransferKey, TransferPhase, TransferPurpose,
     Volume, VolumeKey, VolumeOrders, VolumeReport,
 };
-pub use volume_copy::{CopyKind, CopyRole, KeptCopy, VolumeCopy};
+pub use volume_copy::{CopyKind, CopyRole, DataTimes, KeptCopy, VolumeCopy};
 pub use volume_inventory::{CopyHistory, CurrentCopy, HeldCopy, VolumeGeneration, VolumeInventory};
 pub use volume_mounts::VolumeUse;
 pub use waiting::{BoundVolume, Unplaceable, WaitingOn};

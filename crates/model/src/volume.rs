@@ -10,8 +10,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    Bytes, CopyId, CurrentCopy, KeptCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, VolumeCopy,
-    VolumeGeneration, VolumeInventory, id::qualified, quantity::debug_as_display,
+    Bytes, CopyId, CurrentCopy, DataTimes, KeptCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp,
+    VolumeCopy, VolumeGeneration, VolumeInventory, id::qualified, quantity::debug_as_display,
 };
 
 /// The unique name of a volume in the cluster, such as `shop/db-data.1`.
@@ -66,6 +66,7 @@ pub struct Volume {
     /// The annotation [`Volume::ORIGIN`] of the last service that had one and used the volume.
     pub origin: Option<String>,
     pub created_at: Timestamp,
+    pub data_times: DataTimes,
 }
 
 impl Volume {

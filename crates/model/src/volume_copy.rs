@@ -28,6 +28,8 @@
 //!
 //! `wharf volume rm` leads to `Unwanted` at once. The role is not stored: `store::State::role_of` derives it.
 
+use std::collections::BTreeMap;
+
 use crate::{CopyId, NodeId, Timestamp};
 
 /// The upper half of the id of a copy that is a host folder. Unlike a field of the state, it survives the restore of an
@@ -74,6 +76,15 @@ pub struct KeptCopy {
     pub copy: VolumeCopy,
     /// The time at which the copy is removed.
     pub until: Timestamp,
+}
+
+/// The ages of the data in the copies of a volume, by the cluster's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataTimes {
+    /// The time up to which each copy has the work of all scripts. A current copy without one has missed nothing.
+    pub copies: BTreeMap<CopyId, Timestamp>,
+    /// The last change to older data. The current copy also has the work of the scripts after it.
+    pub rewound_at: Timestamp,
 }
 
 impl CopyId {

@@ -73,14 +73,10 @@ mod tests {
             access_key: String::new(),
             secret_key: secret(),
             ca: None,
+            session_token: None,
         };
-        let destination = Some(BackupDestination {
-            storage,
-            recovery_key: secret(),
-            master_key: secret(),
-            is_drill,
-            since: SETUP,
-        });
+        let destination =
+            Some(BackupDestination { is_drill, ..BackupDestination::new(storage, secret(), SETUP) });
         let mut spec =
             ServiceSpec::new(ReplicaTemplate::new(ContainerSpec::new(name(), ImageRef::named("web"))));
         spec.routes.push(Route::new("shop.example.com".parse().unwrap()));

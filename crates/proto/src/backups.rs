@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use model::{
-    AfterRestore, BackupDestination, BackupFailure, BackupPolicy, BackupRecord, BackupStorage, CopyId,
-    Generation, NodeId, PendingRestore, ReplicaId, Retention, RevisionNumber, RunningReplica, SecretText,
-    ServiceKey, StoredBackup, Timestamp, Version,
+    AfterRestore, BackupDestination, BackupDetails, BackupFailure, BackupPolicy, BackupRecord, BackupStorage,
+    ClusterId, CopyId, Generation, Lineage, NodeId, PendingRestore, ReplicaId, Retention, RevisionNumber,
+    RunningReplica, SecretText, ServiceKey, StoredBackup, Timestamp, Version,
 };
 use store::BackupChange;
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 table::enums! {
-    RestoreCause { Request, LostHost, LostCluster }
+    RestoreCause { Request, LostHost, LostCluster, InPlace }
 }
 
 table::conversions! {
@@ -35,6 +35,7 @@ table::conversions! {
         access_key: same,
         secret_key: newtype(SecretText),
         ca: same,
+        session_token: optional_newtype(SecretText),
     }
     BackupDestination as v1::BackupDestination {
         storage: required,
@@ -42,6 +43,19 @@ table::conversions! {
         master_key: newtype(SecretText),
         is_drill: same,
         since as since_unix_ms: newtype(Timestamp),
+        is_copy: same,
+        lineage: unless_default,
+        recovered_at as recovered_at_unix_ms: optional_newtype(Timestamp),
+        schedule: same,
+        earlier_location: same,
+    }
+    Lineage as v1::Lineage { since: same, ancestors: map(newtype(ClusterId), same) }
+    BackupDetails as v1::BackupDetails {
+        cluster: optional_newtype(ClusterId),
+        lineage: unless_default,
+        data_time as data_time_unix_ms: optional_newtype(Timestamp),
+        is_of_preview: same,
+        changed: same,
     }
     StoredBackup as v1::StoredBackup {
         id: same,
@@ -51,6 +65,7 @@ table::conversions! {
         keep: required,
         needs: each(parsed),
         bytes: same,
+        details: unless_default,
     }
     BackupFailure as v1::BackupFailure { reason: same, at as at_unix_ms: newtype(Timestamp), count: same }
     PendingRestore as v1::PendingRestore {
@@ -60,6 +75,7 @@ table::conversions! {
         node: optional_newtype(NodeId),
         cause: value(v1::RestoreCause),
         failure: optional,
+        data_time as data_time_unix_ms: optional_newtype(Timestamp),
     }
     BackupRecord as v1::BackupRecord {
         done_at as done_at_unix_ms: optional_newtype(Timestamp),
@@ -69,6 +85,7 @@ table::conversions! {
         awaited_by: map(parsed, newtype(RevisionNumber)),
         was_excluded: same,
         restore: optional,
+        was_lost: same,
     }
     RunningReplica as v1::running_replicas::Running {
         id: newtype(ReplicaId),

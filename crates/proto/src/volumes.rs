@@ -55,8 +55,14 @@ table::conversions! {
         generation: newtype(VolumeGeneration),
         kept: list,
         origin: same,
+        data_times: unless_default,
         size as size_bytes: optional_newtype(model::Bytes),
         created_at as created_at_unix_ms: newtype(Timestamp),
+    }
+
+    model::DataTimes as v1::volume::DataTimes {
+        copies: map(newtype(CopyId), newtype(Timestamp)),
+        rewound_at as rewound_at_unix_ms: newtype(Timestamp),
     }
 
     KeptCopy as v1::volume::KeptCopy {

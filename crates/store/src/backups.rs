@@ -7,8 +7,8 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    BackupDestination, BackupRecord, BackupSubject, Digest, NodeId, PendingRestore, Replica, RestoreCause,
-    RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
+    BackupDestination, BackupRecord, BackupSubject, Digest, FeatureLevel, NodeId, PendingRestore, Replica,
+    RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
 };
 
 use crate::{State, image_needs::revision_images};
@@ -59,6 +59,26 @@ pub enum BackupChange {
 }
 
 impl BackupChange {
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        let of_destination = |destination: Option<&BackupDestination>| {
+            destination.map_or(FeatureLevel::BACKUPS, BackupDestination::needs)
+        };
+        let is_newer = match self {
+            BackupChange::Configure { destination } => return of_destination(destination.as_ref()),
+            BackupChange::Import { part } => return of_destination(part.backups.destination()),
+            BackupChange::Ended { backup, .. } => {
+                backup.as_ref().is_some_and(|backup| backup.details != Default::default())
+            }
+            BackupChange::Restore { restores, .. } => restores
+                .values()
+                .any(|restore| restore.cause == RestoreCause::InPlace || restore.data_time.is_some()),
+            BackupChange::Request { .. }
+            | BackupChange::Restored { .. }
+            | BackupChange::CancelRestores { .. } => false,
+        };
+        if is_newer { FeatureLevel::RECOVERY } else { FeatureLevel::BACKUPS }
+    }
+
     /// Returns one of the volumes that get restored data. They are in one namespace.
     pub fn restored_volume(&self) -> Option<&VolumeKey> {
         let BackupChange::Restored { ids, failure: None, .. } = self else { return None };

@@ -171,7 +171,8 @@ impl Command {
             Command::ClearNamespace { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             Command::Volumes { change, .. } => change.needs(),
             Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
-            Command::Backups { .. } | Command::CheckNode { .. } => FeatureLevel::BACKUPS,
+            Command::Backups { change, .. } => change.needs(),
+            Command::CheckNode { .. } => FeatureLevel::BACKUPS,
         }
     }
 }

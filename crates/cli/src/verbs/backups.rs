@@ -72,7 +72,11 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             }
             let sources = subjects(client, global, &names).await?;
             let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
-            let scope = Scope::Volumes(Volumes { sources: targets.into_iter().zip(sources).collect(), node });
+            let scope = Scope::Volumes(Volumes {
+                sources: targets.into_iter().zip(sources).collect(),
+                node,
+                in_place: false,
+            });
             return restore::run(client, scope, Recovery { at, dry_run, yes: true }).await;
         }
         BackupVerb::RecoverHost { node, recovery } => {
@@ -80,7 +84,12 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         }
         BackupVerb::RecoverCluster { destination, drill, recovery } => {
             let access = Some(destination::existing(&destination)?);
-            return restore::run(client, Scope::Cluster(Cluster { access, is_drill: drill }), recovery).await;
+            return restore::run(
+                client,
+                Scope::Cluster(Cluster { access, is_drill: drill, is_copy: false, source: None }),
+                recovery,
+            )
+            .await;
         }
         BackupVerb::Cancel { names } => {
             let subjects = subjects(client, global, &names).await?;
@@ -106,7 +115,10 @@ async fn status(client: &mut Client, namespace: Option<&Name>) -> Result<v1::Get
 }
 
 async fn change(client: &mut Client, change: Change) -> Result<v1::ChangeBackupsResponse, Failure> {
-    Ok(client.change_backups(v1::ChangeBackupsRequest { change: Some(change) }).await?.into_inner())
+    Ok(client
+        .change_backups(v1::ChangeBackupsRequest { change: Some(change), ..Default::default() })
+        .await?
+        .into_inner())
 }
 
 async fn start(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {

@@ -3372,9 +3372,19 @@ pub struct Volume {
     /// The annotation `wharf/origin` of a service that has used it.
     #[prost(string, optional, tag = "7")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// By the ids of copies. See `model::DataTimes`.
+    #[prost(message, optional, tag = "8")]
+    pub data_times: ::core::option::Option<volume::DataTimes>,
 }
 /// Nested message and enum types in `Volume`.
 pub mod volume {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct DataTimes {
+        #[prost(btree_map = "fixed64, uint64", tag = "1")]
+        pub copies: ::prost::alloc::collections::BTreeMap<u64, u64>,
+        #[prost(uint64, tag = "2")]
+        pub rewound_at_unix_ms: u64,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct KeptCopy {
         #[prost(message, optional, tag = "1")]
@@ -5405,8 +5415,10 @@ pub struct BackupStorage {
     pub secret_key: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "5")]
     pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub session_token: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct BackupDestination {
     #[prost(message, optional, tag = "1")]
@@ -5419,6 +5431,36 @@ pub struct BackupDestination {
     pub is_drill: bool,
     #[prost(uint64, tag = "5")]
     pub since_unix_ms: u64,
+    #[prost(bool, tag = "6")]
+    pub is_copy: bool,
+    #[prost(message, optional, tag = "7")]
+    pub lineage: ::core::option::Option<Lineage>,
+    #[prost(uint64, optional, tag = "8")]
+    pub recovered_at_unix_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "9")]
+    pub schedule: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub earlier_location: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Lineage {
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    #[prost(btree_map = "fixed64, uint64", tag = "2")]
+    pub ancestors: ::prost::alloc::collections::BTreeMap<u64, u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupDetails {
+    #[prost(fixed64, optional, tag = "1")]
+    pub cluster: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub lineage: ::core::option::Option<Lineage>,
+    #[prost(uint64, optional, tag = "3")]
+    pub data_time_unix_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_of_preview: bool,
+    #[prost(string, repeated, tag = "5")]
+    pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredBackup {
@@ -5439,6 +5481,8 @@ pub struct StoredBackup {
     pub needs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
+    #[prost(message, optional, tag = "8")]
+    pub details: ::core::option::Option<BackupDetails>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupFailure {
@@ -5463,6 +5507,8 @@ pub struct PendingRestore {
     pub cause: i32,
     #[prost(message, optional, tag = "6")]
     pub failure: ::core::option::Option<BackupFailure>,
+    #[prost(uint64, optional, tag = "7")]
+    pub data_time_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupRecord {
@@ -5483,6 +5529,8 @@ pub struct BackupRecord {
     pub was_excluded: bool,
     #[prost(message, optional, tag = "7")]
     pub restore: ::core::option::Option<PendingRestore>,
+    #[prost(bool, tag = "8")]
+    pub was_lost: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubjectRecord {
@@ -5507,7 +5555,7 @@ pub struct BackupChange {
 }
 /// Nested message and enum types in `BackupChange`.
 pub mod backup_change {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Configure {
         #[prost(message, optional, tag = "1")]
@@ -5691,6 +5739,9 @@ pub mod backup_job {
         /// For a restore in place: the unused copy that the node gives up, once it has found the backup intact.
         #[prost(fixed64, optional, tag = "8")]
         pub replaces: ::core::option::Option<u64>,
+        /// The names that a restored image gets, unless other images have them.
+        #[prost(string, repeated, tag = "9")]
+        pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]
@@ -5808,6 +5859,14 @@ pub struct GetBackupsResponse {
     /// Oldest first.
     #[prost(message, repeated, tag = "4")]
     pub backups: ::prost::alloc::vec::Vec<StoredBackup>,
+    #[prost(bool, tag = "5")]
+    pub is_copy: bool,
+    /// The destination before this one, which keeps the earlier backups.
+    #[prost(string, optional, tag = "6")]
+    pub earlier_location: ::core::option::Option<::prost::alloc::string::String>,
+    /// The backups of clusters from which this one does not descend.
+    #[prost(message, repeated, tag = "7")]
+    pub foreign_backups: ::prost::alloc::vec::Vec<StoredBackup>,
 }
 /// Nested message and enum types in `GetBackupsResponse`.
 pub mod get_backups_response {
@@ -5826,6 +5885,9 @@ pub mod get_backups_response {
         pub backup: ::core::option::Option<Activity>,
         #[prost(message, optional, tag = "6")]
         pub restore: ::core::option::Option<Activity>,
+        /// Files that a program outside of the cluster changed while the last backup read them.
+        #[prost(string, repeated, tag = "7")]
+        pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Activity {
@@ -5841,6 +5903,12 @@ pub mod get_backups_response {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeBackupsRequest {
+    /// For `set_up`: a cron expression for the volumes whose services state none. Absent: as before.
+    #[prost(string, optional, tag = "6")]
+    pub schedule: ::core::option::Option<::prost::alloc::string::String>,
+    /// For `set_up`: replaces the cluster that owns the destination.
+    #[prost(bool, tag = "7")]
+    pub takes_over: bool,
     #[prost(oneof = "change_backups_request::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<change_backups_request::Change>,
 }
@@ -5880,6 +5948,9 @@ pub struct ChangeBackupsResponse {
     pub tested_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
     pub untested_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sentences about further effects.
+    #[prost(string, repeated, tag = "4")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreBackupsRequest {
@@ -5902,6 +5973,9 @@ pub mod restore_backups_request {
         >,
         #[prost(string, optional, tag = "2")]
         pub node: ::core::option::Option<::prost::alloc::string::String>,
+        /// Gives up the present data first, so that the disk needs room for only one copy.
+        #[prost(bool, tag = "3")]
+        pub in_place: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Cluster {
@@ -5909,6 +5983,12 @@ pub mod restore_backups_request {
         pub access: ::core::option::Option<super::BackupAccess>,
         #[prost(bool, tag = "2")]
         pub is_drill: bool,
+        /// Only reads the destination, which stays with its cluster.
+        #[prost(bool, tag = "3")]
+        pub is_copy: bool,
+        /// The id of the cluster whose backups return. Needed if several have written at the same time.
+        #[prost(string, optional, tag = "4")]
+        pub source: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Scope {
@@ -5928,6 +6008,9 @@ pub struct RestoreBackupsResponse {
     /// Sentences about further effects.
     #[prost(string, repeated, tag = "2")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The services that do not run, because they could reach the outside from a drill.
+    #[prost(string, repeated, tag = "3")]
+    pub idle_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `RestoreBackupsResponse`.
 pub mod restore_backups_response {
@@ -5947,6 +6030,7 @@ pub enum RestoreCause {
     Request = 1,
     LostHost = 2,
     LostCluster = 3,
+    InPlace = 4,
 }
 impl RestoreCause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -5959,6 +6043,7 @@ impl RestoreCause {
             Self::Request => "RESTORE_CAUSE_REQUEST",
             Self::LostHost => "RESTORE_CAUSE_LOST_HOST",
             Self::LostCluster => "RESTORE_CAUSE_LOST_CLUSTER",
+            Self::InPlace => "RESTORE_CAUSE_IN_PLACE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -5968,6 +6053,7 @@ impl RestoreCause {
             "RESTORE_CAUSE_REQUEST" => Some(Self::Request),
             "RESTORE_CAUSE_LOST_HOST" => Some(Self::LostHost),
             "RESTORE_CAUSE_LOST_CLUSTER" => Some(Self::LostCluster),
+            "RESTORE_CAUSE_IN_PLACE" => Some(Self::InPlace),
             _ => None,
         }
     }

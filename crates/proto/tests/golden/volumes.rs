@@ -92,6 +92,7 @@ pub(crate) fn state() -> State {
         size: None,
         created_at: AT,
         origin: None,
+        data_times: Default::default(),
     };
     let switching = TransferPhase::Switching { since: AT };
     let failed = TransferPhase::Failed { reason: "no space".into(), at: AT };

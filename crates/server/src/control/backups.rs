@@ -94,7 +94,7 @@ impl Control {
             [tested, untested].map(|all| all.iter().map(|it| it.name.to_string()).collect());
         let recovery_key = destination.recovery_key.0.clone();
         self.request(Request::Backup(BackupChange::Configure { destination: Some(destination) })).await?;
-        Ok(v1::ChangeBackupsResponse { recovery_key, tested_nodes, untested_nodes })
+        Ok(v1::ChangeBackupsResponse { recovery_key, tested_nodes, untested_nodes, notes: Vec::new() })
     }
 
     /// Tests the destination from all nodes that can use it, and returns them.
@@ -201,8 +201,7 @@ fn new_destination(access: v1::BackupAccess) -> Result<BackupDestination, Status
         return Err(invalid("the address, credentials and CA of a destination can have at most 1 MiB"));
     }
     let storage = BackupStorage::try_from(access.storage.unwrap_or_default()).map_err(invalid)?;
-    let (recovery_key, master_key) = (SecretText(access.recovery_key), SecretText(String::new()));
-    Ok(BackupDestination { storage, recovery_key, master_key, is_drill: false, since: clock::wall() })
+    Ok(BackupDestination::new(storage, SecretText(access.recovery_key), clock::wall()))
 }
 
 fn choice<'a>(all: &'a [StoredBackup], wanted: &'a v1::BackupChoice) -> Choice<'a> {

@@ -177,14 +177,9 @@ impl Sequence<'_> {
             access_key: text(),
             secret_key: secret(),
             ca: None,
+            session_token: None,
         };
-        let destination = BackupDestination {
-            storage,
-            recovery_key: secret(),
-            master_key: secret(),
-            is_drill: false,
-            since: BEGINNING,
-        };
+        let destination = BackupDestination::new(storage, secret(), BEGINNING);
         let request = |change| UserRequest::Plain(Request::Backup(change));
         // The import of an empty cluster sets the destination, if it comes before the first service.
         let parts =

@@ -128,6 +128,7 @@ impl State {
                 kept: Vec::new(),
                 size: None,
                 origin: None,
+                data_times: Default::default(),
                 created_at: at,
             };
             self.volumes.all.insert(key.clone(), Arc::new(volume));

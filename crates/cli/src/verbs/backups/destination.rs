@@ -105,6 +105,7 @@ fn storage(destination: &Destination) -> Result<v1::BackupStorage, Failure> {
         access_key: access_key?,
         secret_key: secret_key?,
         ca,
+        session_token: None,
     })
 }
 

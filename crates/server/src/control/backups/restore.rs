@@ -41,6 +41,7 @@ impl Plan {
         let answer = v1::RestoreBackupsResponse {
             items: items.collect(),
             notes: Vec::from_iter(recovery.warnings(state)),
+            idle_services: Vec::new(),
         };
         Plan { answer, server: None, changes }
     }

@@ -38,6 +38,11 @@ impl Control {
         Ok(v1::GetBackupsResponse {
             location: backups.destination().map(|it| it.storage.location.clone()),
             is_drill: backups.is_drill(),
+            is_copy: backups.destination().is_some_and(|destination| destination.is_copy),
+            earlier_location: backups
+                .destination()
+                .and_then(|destination| destination.earlier_location.clone()),
+            foreign_backups: Vec::new(),
             items: subjects.iter().map(|subject| self.item(&view, subject)).collect(),
             backups: all.iter().filter(|it| it.subjects.keys().all(is_meant)).map(Into::into).collect(),
         })
@@ -84,6 +89,7 @@ impl Control {
             is_excluded,
             backup: Some(backup).filter(|it| is_due && *it != Activity::default()),
             restore: restore.or(switch),
+            changed: Vec::new(),
         }
     }
 }
