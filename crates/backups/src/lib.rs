@@ -14,12 +14,14 @@ mod removals;
 mod planner;
 mod schedule;
 
+mod catalog;
 mod recovery;
 mod retention;
 
 mod restore_nodes;
 pub mod tags;
 
+pub use catalog::Catalog;
 pub use orders::volume_orders;
 pub use planner::{Planner, Task, Work};
 pub use recovery::{Choice, Recovery};

@@ -4,8 +4,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use backoff::Backoff;
 use model::{
-    BackupSubject, ClusterId, CopyId, Digest, FeatureLevel, Millis, NodeId, PendingRestore, Retention,
-    StoredBackup, Timestamp, VolumeKey,
+    BackupDetails, BackupSubject, ClusterId, CopyId, Digest, FeatureLevel, Millis, NodeId, PendingRestore,
+    Retention, StoredBackup, Timestamp, VolumeKey,
 };
 use store::{BackupChange, ReportedCopies, State};
 
@@ -76,7 +76,11 @@ impl Task {
     ) -> BackupChange {
         let (began, failure) = (self.state.version(), result.clone().err());
         let Work::Restore(restores) = &self.work else {
-            return BackupChange::Ended { subjects, began, wall, backup: result.ok().flatten(), failure };
+            let mut backup = result.ok().flatten();
+            if let Some(backup) = backup.as_mut().filter(|_| self.state.level() < FeatureLevel::RECOVERY) {
+                backup.details = BackupDetails::default();
+            }
+            return BackupChange::Ended { subjects, began, wall, backup, failure };
         };
         let ids = restores.iter().map(|(subject, restore)| (subject.clone(), restore.id)).collect();
         BackupChange::Restored { ids, node: self.node.clone().unwrap_or(NodeId(0)), wall, failure }
@@ -203,14 +207,14 @@ impl Planner {
         }
         let subjects =
             volumes.iter().map(|it| (BackupSubject::Volume(it.key.clone()), it.created_at.0)).collect();
-        let backup = StoredBackup { keep, ..new_backup(state, subjects, now) };
+        let backup = StoredBackup { keep, ..self.new_backup(state, subjects, now) };
         self.add(state, backup.subjects.keys().cloned().collect(), node, Work::Save(backup), now);
     }
 
     fn begin_on_any_node(&mut self, cluster: ReportedCopies<'_>, subject: BackupSubject, now: Now) {
         let (state, mut nodes) = (cluster.state, Planner::workers(cluster));
         let record = state.backups().record(&subject);
-        let mut backup = new_backup(state, [(subject.clone(), self.cluster.0)].into(), now);
+        let mut backup = self.new_backup(state, [(subject.clone(), self.cluster.0)].into(), now);
         if let BackupSubject::Image(image) = &subject {
             if self.running.iter().any(|task| matches!(task.subjects[..], [BackupSubject::Image(_)])) {
                 return;
@@ -267,6 +271,23 @@ impl Planner {
         }
     }
 
+    fn new_backup(&self, state: &State, subjects: BTreeMap<BackupSubject, u64>, now: Now) -> StoredBackup {
+        let lineage =
+            state.backups().destination().map(|destination| destination.lineage.clone()).unwrap_or_default();
+        let last =
+            state.backups().records().filter_map(|(_, record)| Some(record.last.as_ref()?.sequence)).max();
+        let sequence = last.map_or(0, |last| last.saturating_add(1)).max(now.wall.0).max(lineage.since);
+        let details = BackupDetails { cluster: Some(self.cluster), lineage, ..BackupDetails::default() };
+        StoredBackup {
+            sequence,
+            at: now.wall,
+            subjects,
+            keep: Retention::USUAL,
+            details,
+            ..StoredBackup::default()
+        }
+    }
+
     fn runs(&self, subject: &BackupSubject) -> bool {
         self.running.iter().any(|task| task.subjects.contains(subject))
     }
@@ -291,10 +312,4 @@ fn keep_holders(cluster: ReportedCopies<'_>, nodes: &mut Vec<NodeId>, image: &Di
     };
     let best = nodes.iter().filter_map(share).max();
     nodes.retain(|node| best.is_some() && share(node) == best);
-}
-
-fn new_backup(state: &State, subjects: BTreeMap<BackupSubject, u64>, now: Now) -> StoredBackup {
-    let last = state.backups().records().filter_map(|(_, record)| Some(record.last.as_ref()?.sequence)).max();
-    let sequence = last.map_or(0, |last| last.saturating_add(1)).max(now.wall.0);
-    StoredBackup { sequence, at: now.wall, subjects, keep: Retention::USUAL, ..StoredBackup::default() }
 }

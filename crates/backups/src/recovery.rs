@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     BackupRecord, BackupSubject, IdSource, NodeId, PendingRestore, RestoreCause, StoredBackup, Timestamp,
-    Volume, VolumeKey,
+    Version, Volume, VolumeKey,
 };
 use store::{ReportedCopies, State};
 
@@ -95,9 +95,12 @@ impl Recovery<'_> {
             .map(|(subject, it)| (subject, Some(it)));
         let record = |(subject, restore): (BackupSubject, _)| {
             let last = all.iter().rfind(|it| it.subjects.contains_key(&subject)).cloned();
+            // The first backup of the state takes the destination over.
+            let requested = (subject == BackupSubject::State).then(Version::default);
             (
                 subject,
                 BackupRecord {
+                    requested,
                     done_at: last.as_ref().map(|it| it.at),
                     last,
                     restore,

@@ -16,8 +16,8 @@ use crate::schedule::{DAY, HOUR};
 /// The lengths of the periods of [`model::Retention::counts`], after `last`.
 const PERIODS_MS: [u64; 4] = [HOUR.0, DAY.0, 7 * DAY.0, 30 * DAY.0];
 
-/// Returns the ids of the backups to remove. `all` has the oldest first.
-pub fn expired(state: &State, all: &[StoredBackup]) -> Vec<String> {
+/// Returns the ids of the backups to remove. `all` has the oldest first. The `foreign` backups stay, with their images.
+pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) -> Vec<String> {
     // Older backups may be the only ones without damage.
     if state.backups().record(&BackupSubject::Check).is_some_and(|check| check.failure.is_some()) {
         return Vec::new();
@@ -27,6 +27,7 @@ pub fn expired(state: &State, all: &[StoredBackup]) -> Vec<String> {
         backup.subjects.iter().for_each(|subject| histories.entry(subject).or_default().push(backup));
     }
     let (mut kept, mut images) = (state.backups().in_use(), state.own_images());
+    images.extend(foreign.iter().flat_map(|backup| &backup.needs));
     let states = Vec::from_iter(all.iter().filter(|it| it.subjects.contains_key(&BackupSubject::State)));
     let state_of = |backup: &StoredBackup| {
         states[..states.partition_point(|it| it.sequence <= backup.sequence)].last().copied()
@@ -80,7 +81,7 @@ mod tests {
     }
 
     fn kept(all: &[StoredBackup]) -> Vec<u64> {
-        let expired = expired(&State::default(), all);
+        let expired = expired(&State::default(), all, &[]);
         all.iter().filter(|it| !expired.contains(&it.id)).map(|it| it.sequence).collect()
     }
 

@@ -78,7 +78,7 @@ fn next_after(state: &State, subject: &BackupSubject, last: Timestamp) -> Option
     }
 }
 
-/// Returns the schedules that the users of a volume state, or else the daily one.
+/// Returns the schedules that the users of a volume state, or else that of the destination.
 fn schedules(state: &State, key: &VolumeKey) -> Vec<Schedule> {
     let policies = || state.backup_users(key).map(|user| &user.spec.backup);
     let zoned = |policy: &BackupPolicy, cron: &str| Schedule {
@@ -87,7 +87,11 @@ fn schedules(state: &State, key: &VolumeKey) -> Vec<Schedule> {
     };
     let mut all: Vec<_> = policies().filter_map(|it| Some(zoned(it, it.schedule.as_ref()?))).collect();
     if all.is_empty() {
-        all.push(zoned(policies().next().unwrap_or(&BackupPolicy::default()), BackupPolicy::DAILY));
+        let usual = state.backups().destination().and_then(|destination| destination.schedule.as_deref());
+        all.push(zoned(
+            policies().next().unwrap_or(&BackupPolicy::default()),
+            usual.unwrap_or(BackupPolicy::DAILY),
+        ));
     }
     all
 }

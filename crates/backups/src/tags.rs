@@ -1,6 +1,6 @@
 //! The facts about a backup that restic has no field for, as tags of its snapshot. Later versions must read them.
 
-use model::{BackupSubject, Retention, StoredBackup};
+use model::{BackupDetails, BackupSubject, Lineage, Retention, StoredBackup, Timestamp};
 
 pub fn write(backup: &StoredBackup) -> Vec<String> {
     let keep = backup.keep.counts().map(|count| count.to_string()).join("/");
@@ -10,12 +10,19 @@ pub fn write(backup: &StoredBackup) -> Vec<String> {
         .into_iter()
         .chain(origins)
         .chain(needs)
+        .chain(of_details(&backup.details))
         .collect()
 }
 
-/// Returns the further tag that names the cluster which has made a backup.
-pub fn of_cluster(cluster: model::ClusterId) -> String {
-    format!("cluster={cluster}")
+fn of_details(details: &BackupDetails) -> Vec<String> {
+    let BackupDetails { cluster, lineage, data_time, is_of_preview, changed } = details;
+    let mut tags = Vec::from_iter(cluster.map(|cluster| format!("cluster={cluster}")));
+    tags.extend((lineage.since > 0).then(|| format!("owner-since={}", lineage.since)));
+    tags.extend(lineage.ancestors.iter().map(|(cluster, last)| format!("ancestor={cluster}/{last}")));
+    tags.extend(data_time.map(|time| format!("data-time={}", time.0)));
+    tags.extend(is_of_preview.then(|| "preview=true".to_owned()));
+    tags.extend(changed.iter().map(|path| format!("changed={path}")));
+    tags
 }
 
 /// Returns a description without id, time and size. `None` for a snapshot that wharf has not made, and must leave alone.
@@ -25,8 +32,24 @@ pub fn read(paths: &[String], tags: &[String]) -> Option<StoredBackup> {
     let counts: Option<Vec<u32>> = all("keep").first()?.split('/').map(|count| count.parse().ok()).collect();
     let subject =
         |path: &String| Some((path.parse::<BackupSubject>().ok()?, all(path).first()?.parse().ok()?));
+    let number = |name| all(name).first()?.parse::<u64>().ok();
+    let ancestor = |text: &str| {
+        let (cluster, last) = text.split_once('/')?;
+        Some((cluster.parse().ok()?, last.parse().ok()?))
+    };
+    let details = BackupDetails {
+        cluster: all("cluster").first().and_then(|id| id.parse().ok()),
+        lineage: Lineage {
+            since: number("owner-since").unwrap_or(0),
+            ancestors: all("ancestor").into_iter().filter_map(ancestor).collect(),
+        },
+        data_time: number("data-time").map(Timestamp),
+        is_of_preview: all("preview") == ["true"],
+        changed: all("changed").into_iter().map(str::to_owned).collect(),
+    };
     Some(StoredBackup {
-        sequence: all("sequence").first()?.parse().ok()?,
+        details,
+        sequence: number("sequence")?,
         subjects: paths.iter().map(subject).collect::<Option<_>>()?,
         keep: Retention::from_counts(counts?.try_into().ok()?),
         needs: all("needs").iter().map(|image| image.parse().ok()).collect::<Option<_>>()?,
@@ -49,7 +72,14 @@ mod tests {
         ) {
             let (subjects, keep) = ([(path.parse().unwrap(), origin)].into(), Retention::from_counts(counts));
             let needs = [model::Digest::of(path.as_bytes())].into();
-            let backup = StoredBackup { sequence, subjects, keep, needs, ..StoredBackup::default() };
+            let details = BackupDetails {
+                cluster: Some(model::ClusterId(origin)),
+                lineage: Lineage { since: sequence, ancestors: [(model::ClusterId(sequence), origin)].into() },
+                data_time: Some(Timestamp(origin)),
+                is_of_preview: origin % 2 == 0,
+                changed: vec![other.clone()],
+            };
+            let backup = StoredBackup { sequence, subjects, keep, needs, details, ..StoredBackup::default() };
             let tags = [write(&backup), vec![other.clone()]].concat();
             prop_assert_eq!(read(&[path], &tags), Some(backup));
             prop_assert_eq!(read(&[other], &tags), None);

@@ -97,7 +97,7 @@ impl Backups {
 
     /// Returns whether the cluster makes backups.
     pub fn are_on(&self) -> bool {
-        self.destination.is_some() && !self.is_drill()
+        self.destination().is_some_and(|destination| !destination.is_read_only())
     }
 
     pub fn record(&self, subject: &BackupSubject) -> Option<&BackupRecord> {

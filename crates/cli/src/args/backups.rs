@@ -26,6 +26,13 @@ pub enum BackupVerb {
     Setup {
         #[command(flatten)]
         destination: Destination,
+        /// Cron expression for all volumes whose services have no `backup.schedule`, such as "0 * * * *". At first, daily
+        /// at 03:00 UTC
+        #[arg(long, value_name = "CRON")]
+        schedule: Option<String>,
+        /// Use a destination that belongs to another cluster, which then makes no more backups
+        #[arg(long)]
+        take_over: bool,
         /// Do not wait for the first backup
         #[arg(short, long)]
         detach: bool,
@@ -109,6 +116,12 @@ pub enum BackupVerb {
         /// Try the recovery while the real cluster runs: nothing is written, scheduled or sent to the outside
         #[arg(long)]
         drill: bool,
+        /// Make a copy, such as for staging: it only reads the destination, and the real cluster keeps making backups
+        #[arg(long, conflicts_with = "drill")]
+        copy: bool,
+        /// Id of the cluster whose backups return, if the destination has those of several
+        #[arg(long, value_name = "ID")]
+        cluster: Option<String>,
         #[command(flatten)]
         recovery: Recovery,
     },

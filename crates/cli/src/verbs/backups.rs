@@ -31,9 +31,13 @@ use crate::{
 pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
     let (client, namespace) = (&mut connect(global).await?, global.named_namespace());
     require_level(client, FeatureLevel::BACKUPS, "`wharf backup`").await?;
+    if let Some(option) = args.verb.as_ref().and_then(newer_option) {
+        require_level(client, FeatureLevel::RECOVERY, option).await?;
+    }
     match args.verb.unwrap_or(BackupVerb::Status(Default::default())) {
-        BackupVerb::Setup { destination, detach } => {
-            destination::set_up(client, destination).await?;
+        BackupVerb::Setup { destination, schedule, take_over, detach } => {
+            let request = v1::ChangeBackupsRequest { change: None, schedule, takes_over: take_over };
+            destination::set_up(client, destination, request).await?;
             let first = if detach { Vec::new() } else { included(client, None).await? };
             wait::for_backups(client, first).await?;
         }
@@ -82,14 +86,10 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         BackupVerb::RecoverHost { node, recovery } => {
             return restore::run(client, Scope::Host(node), recovery).await;
         }
-        BackupVerb::RecoverCluster { destination, drill, recovery } => {
+        BackupVerb::RecoverCluster { destination, drill, copy, cluster, recovery } => {
             let access = Some(destination::existing(&destination)?);
-            return restore::run(
-                client,
-                Scope::Cluster(Cluster { access, is_drill: drill, is_copy: false, source: None }),
-                recovery,
-            )
-            .await;
+            let scope = Scope::Cluster(Cluster { access, is_drill: drill, is_copy: copy, source: cluster });
+            return restore::run(client, scope, recovery).await;
         }
         BackupVerb::Cancel { names } => {
             let subjects = subjects(client, global, &names).await?;
@@ -107,6 +107,17 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         }
     }
     Ok(Code::Done)
+}
+
+/// Returns an option that servers below [`FeatureLevel::RECOVERY`] would ignore.
+fn newer_option(verb: &BackupVerb) -> Option<&'static str> {
+    match verb {
+        BackupVerb::Setup { schedule: Some(_), .. } => Some("--schedule"),
+        BackupVerb::Setup { take_over: true, .. } => Some("--take-over"),
+        BackupVerb::RecoverCluster { copy: true, .. } => Some("--copy"),
+        BackupVerb::RecoverCluster { cluster: Some(_), .. } => Some("--cluster"),
+        _ => None,
+    }
 }
 
 async fn status(client: &mut Client, namespace: Option<&Name>) -> Result<v1::GetBackupsResponse, Failure> {

@@ -1,14 +1,15 @@
-//! Off-site backups: the setup, and the requests for the loop of the leader.
+//! Off-site backups: the requests for the loop of the leader.
 
 mod restore;
+mod setup;
 mod status;
 
 use backups::{Choice, Planner};
 use futures_util::future::join_all;
 use manager::{Request, View};
 use model::{
-    BackupDestination, BackupStorage, BackupSubject, ClusterId, NodeId, SecretText, StoredBackup, Timestamp,
-    VolumeKey, listing::first_few,
+    BackupDestination, BackupStorage, BackupSubject, NodeId, SecretText, StoredBackup, Timestamp, VolumeKey,
+    listing::first_few,
 };
 use proto::v1::{
     self, Reason,
@@ -38,12 +39,13 @@ impl Control {
         let parse = |wire: v1::BackupSubjects| {
             wire.subjects.iter().map(|it| subject(it)).collect::<Result<Vec<_>, _>>()
         };
-        let change = match asked
-            .into_inner()
-            .change
+        let v1::ChangeBackupsRequest { change, schedule, takes_over } = asked.into_inner();
+        let change = match change
             .ok_or_else(|| invalid("the request has no change that this server knows"))?
         {
-            Change::SetUp(access) => return self.set_up(&view, access).await,
+            Change::SetUp(access) => {
+                return self.set_up(&view, setup::Setup { access, schedule, takes_over }).await;
+            }
             Change::Remove(wire) => {
                 return self.remove_backups(&view, &wire.ids).await.map(|()| Default::default());
             }
@@ -65,36 +67,6 @@ impl Control {
         };
         self.request(Request::Backup(change)).await?;
         Ok(Default::default())
-    }
-
-    async fn set_up(
-        &self,
-        view: &View,
-        access: v1::BackupAccess,
-    ) -> Result<v1::ChangeBackupsResponse, Status> {
-        let mut destination = new_destination(access)?;
-        let known = view.state.backups().destination().map(|_| writable(view)).transpose()?;
-        let known = known.filter(|known| known.storage.location == destination.storage.location);
-        destination.recovery_key = known.map_or(destination.recovery_key, |known| known.recovery_key.clone());
-        trust::seal::KeyFile::decode(&destination.recovery_key.0).map_err(invalid)?;
-        destination.master_key = self.remote(view, &destination)?.master_key(true).await?;
-        let all = self.remote(view, &destination)?.list().await?;
-        let owner = all.iter().rev().find_map(|backup| backup.subjects.get(&BackupSubject::State));
-        if let Some(other) = owner.filter(|id| **id != self.backups.cluster.0 && known.is_none()) {
-            return Err(Status::failed_precondition(format!(
-                "the destination has the backups of cluster {}: `wharf backup recover-cluster` brings that cluster back \
-                 here; for backups of this one, choose another prefix or folder",
-                ClusterId(*other)
-            )));
-        }
-        let tested = self.probe(view, &destination).await?;
-        let (tested, untested): (Vec<_>, _) =
-            view.state.nodes().map(|it| &it.info).partition(|it| tested.contains(&it.id));
-        let [tested_nodes, untested_nodes] =
-            [tested, untested].map(|all| all.iter().map(|it| it.name.to_string()).collect());
-        let recovery_key = destination.recovery_key.0.clone();
-        self.request(Request::Backup(BackupChange::Configure { destination: Some(destination) })).await?;
-        Ok(v1::ChangeBackupsResponse { recovery_key, tested_nodes, untested_nodes, notes: Vec::new() })
     }
 
     /// Tests the destination from all nodes that can use it, and returns them.
@@ -120,8 +92,9 @@ impl Control {
 
     async fn remove_backups(&self, view: &View, named: &[String]) -> Result<(), Status> {
         let remote = self.remote(view, writable(view)?)?;
-        let (all, in_use) = (remote.list().await?, view.state.backups().in_use());
-        let find = |id: &String| match all
+        let (catalog, in_use) = (remote.owned_catalog().await?, view.state.backups().in_use());
+        let find = |id: &String| match catalog
+            .all()
             .iter()
             .filter(|it| id.len() >= 8 && it.id.starts_with(id))
             .collect::<Vec<_>>()[..]
@@ -189,9 +162,14 @@ fn destination(view: &View) -> Result<&BackupDestination, Status> {
 }
 
 fn writable(view: &View) -> Result<&BackupDestination, Status> {
-    match view.state.backups().is_drill() {
-        true => Err(Status::failed_precondition("this cluster is a drill, which writes no backups")),
-        false => destination(view),
+    match destination(view)? {
+        BackupDestination { is_drill: true, .. } => {
+            Err(Status::failed_precondition("this cluster is a drill, which writes no backups"))
+        }
+        BackupDestination { is_copy: true, .. } => Err(Status::failed_precondition(
+            "this cluster is a copy, which only reads its destination; `wharf backup setup` gives it its own",
+        )),
+        own => Ok(own),
     }
 }
 

@@ -122,7 +122,7 @@ impl World {
 
     fn prune(&mut self, view: &View) {
         let Offsite { saved, stored, .. } = &mut self.volumes.offsite;
-        let expired = backups::expired(&view.state, stored);
+        let expired = backups::expired(&view.state, stored, &[]);
         stored.retain(|it| !expired.contains(&it.id));
         let mut last = saved.iter().filter_map(|one| saved.iter().rfind(|it| it.volume == one.volume));
         if let Some(lost) = last.find(|it| expired.contains(&it.backup)) {

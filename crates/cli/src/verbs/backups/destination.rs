@@ -6,7 +6,7 @@ use client::Client;
 use proto::v1::{self, change_backups_request::Change};
 use trust::{key_file, seal::KeyFile};
 
-use super::{change, status};
+use super::status;
 use crate::{
     args::backups::Destination,
     credentials::key_files::read_text,
@@ -15,7 +15,12 @@ use crate::{
     verbs::apply::warn_of,
 };
 
-pub(super) async fn set_up(client: &mut Client, destination: Destination) -> Result<(), Failure> {
+/// `request` has the options, and lacks its change.
+pub(super) async fn set_up(
+    client: &mut Client,
+    destination: Destination,
+    mut request: v1::ChangeBackupsRequest,
+) -> Result<(), Failure> {
     let (storage, path) = (storage(&destination)?, key_path(&destination));
     // A new key is on the disk before anything is encrypted with it.
     if !path.exists() && status(client, None).await?.location.as_ref() != Some(&storage.location) {
@@ -24,13 +29,15 @@ pub(super) async fn set_up(client: &mut Client, destination: Destination) -> Res
     }
     let own = path.exists().then(|| read_key(&path)).transpose()?;
     let access = v1::BackupAccess { storage: Some(storage), recovery_key: own.clone().unwrap_or_default() };
-    let done = change(client, Change::SetUp(access)).await?;
+    request.change = Some(Change::SetUp(access));
+    let done = client.change_backups(request).await?.into_inner();
     say(format_args!("tested writing, reading and deleting on {}", done.tested_nodes.join(", ")));
     warn_of(&Vec::from_iter(
         done.untested_nodes
             .iter()
             .map(|node| format!("node {node} was not tested: it is down, or its agent is too old")),
     ));
+    warn_of(&done.notes);
     match own {
         None => durable_file::replace(&path, format!("{}\n", done.recovery_key).as_bytes())
             .or_cannot("write", &path)?,

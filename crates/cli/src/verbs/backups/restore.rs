@@ -19,7 +19,7 @@ use crate::{
         clock::{self, Clock},
         eprint, print,
     },
-    verbs::confirm::confirm,
+    verbs::{apply::warn_of, confirm::confirm},
     wait::{WaitTarget, for_replicas},
 };
 
@@ -55,12 +55,19 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
             eprint("The services start now; `wharf status` shows those that cannot.\n");
             Ok(Code::Done)
         }
+        Scope::Cluster(cluster) if cluster.is_copy => wait_for_services(client, |_| true).await,
         Scope::Cluster(_) => {
             eprint(
                 "Point your DNS records to the new hosts, and give users and CI new access: the tokens and the \
                  WHARF_CLUSTER of the lost cluster do not work here.\n",
             );
-            wait_for_services(client, |_| true).await
+            let code = wait_for_services(client, |_| true).await?;
+            if wait::for_backups(client, vec![BackupSubject::State.to_string()]).await.is_err() {
+                warn_of(&[
+                    "the recovered cluster cannot store backups yet; `wharf backup status` shows the reason",
+                ]);
+            }
+            Ok(code)
         }
         Scope::Host(_) => {
             let subjects: Vec<BackupSubject> =

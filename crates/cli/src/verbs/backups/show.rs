@@ -42,9 +42,13 @@ pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> 
         Some(location) if answer.is_drill => {
             format!("this cluster is a drill, which only reads {location}\n")
         }
+        Some(location) if answer.is_copy => format!("this cluster is a copy, which only reads {location}\n"),
         Some(location) => format!("destination: {location}\n"),
         None => "nothing is backed up; `wharf backup setup --help` shows how to begin\n".to_owned(),
     });
+    if let Some(earlier) = &answer.earlier_location {
+        eprint(&format!("earlier backups: {earlier}\n"));
+    }
     let view = |item: &Item| {
         let activities = item
             .restore
@@ -81,8 +85,19 @@ pub(super) async fn list(
     options: &ListOptions,
 ) -> Result<(), Failure> {
     let request = v1::GetBackupsRequest { namespace: namespace.map(Name::to_string), lists: true };
-    let mut all = client.get_backups(request).await?.into_inner().backups;
-    all.retain(|backup| only.as_ref().is_none_or(|only| backup.subjects.contains_key(only)));
+    let answer = client.get_backups(request).await?.into_inner();
+    let is_meant =
+        |backup: &v1::StoredBackup| only.as_ref().is_none_or(|only| backup.subjects.contains_key(only));
+    let all = Vec::from_iter(answer.backups.into_iter().filter(is_meant));
+    let foreign = Vec::from_iter(
+        answer.foreign_backups.into_iter().filter(is_meant).map(|backup| format!("{:.8}", backup.id)),
+    );
+    if !foreign.is_empty() {
+        eprint(&format!(
+            "note: other clusters have made further backups there: {}\n",
+            model::listing::first_few(foreign, 20)
+        ));
+    }
     if all.is_empty() {
         eprint("no backups\n");
     }

@@ -1,28 +1,24 @@
 //! Plans and orders the restores of volumes, of a lost host, and of a lost cluster.
 
+mod cluster;
+
 use backups::Recovery;
-use manager::{Codec, MemberRequest, Request, RequestError, StateTooNew, View};
-use model::{BackupDestination, BackupSubject, IdSource, Member, MemberPart, Name, Node, RestoreCause};
+use manager::{MemberRequest, Request, View};
+use model::{IdSource, Member, MemberPart, Node, RestoreCause};
 use proto::v1::{
     self,
-    restore_backups_request::{Cluster, Scope, Volumes},
+    restore_backups_request::{Scope, Volumes},
     restore_backups_response::Item,
 };
 use store::{BackupChange, State};
 use tonic::Status;
-use trust::{
-    permissions::DASHBOARD_NAMESPACE,
-    seal::{KeyFile, Unlock},
-};
 
-use super::{Control, choice, destination, new_destination, newest, reported, subject};
+use super::{Control, choice, destination, newest, reported, subject};
 use crate::{
     access::Authorized,
     administration::members::member_error,
-    codec::WireCodec,
     control::nodes,
     grpc_errors::{internal, invalid, request_error, stopped},
-    tasks::blocking,
 };
 
 struct Plan {
@@ -93,7 +89,13 @@ impl Control {
                 .volume()
                 .and(source.volume())
                 .ok_or_else(|| invalid("only volumes are restored one by one"))?;
-            let backup = newest(choice(&all, wanted), &source)?;
+            let earlier = destination(view)?.earlier_location.as_deref().map(super::setup::earlier_backups);
+            let backup = newest(choice(&all, wanted), &source).map_err(|missing| match earlier {
+                Some(hint) => {
+                    crate::grpc_errors::refuse(v1::Reason::NotFound, format!("{}; {hint}", missing.message()))
+                }
+                None => missing,
+            })?;
             recovery.0.insert(target, (source, Some(backup)));
         }
         if let Some(key) = recovery.overlapping(&view.state).next() {
@@ -124,47 +126,6 @@ impl Control {
         plan.answer
             .notes
             .extend(server.chain([format!("node {} is removed from the cluster", node.info.name)]));
-        Ok(plan)
-    }
-
-    async fn plan_cluster(
-        &self,
-        view: &View,
-        cluster: Cluster,
-        wanted: &v1::BackupChoice,
-        ids: &mut IdSource,
-    ) -> Result<Plan, Status> {
-        view.state.check_import().map_err(|refusal| request_error(RequestError::Rejected(vec![refusal])))?;
-        let is_drill = cluster.is_drill || view.state.backups().is_drill();
-        let mut destination =
-            BackupDestination { is_drill, ..new_destination(cluster.access.unwrap_or_default())? };
-        let key = KeyFile::decode(&destination.recovery_key.0).map_err(invalid)?;
-        destination.master_key = self.remote(view, &destination)?.master_key(false).await?;
-        self.probe(view, &destination).await?;
-        let remote = self.remote(view, &destination)?;
-        let all = remote.list().await?;
-        let of_state = newest(choice(&all, wanted), &BackupSubject::State)?;
-        let file = remote.read_state(of_state).await?;
-        let lost = blocking(move || {
-            let backup = trust::backup::read(&file[..], Unlock::KeyFile(&key)).map_err(invalid)?;
-            WireCodec.decode_snapshot(&backup.state).map_err(invalid)
-        });
-        let lost = lost.await??;
-        StateTooNew::check(lost.level(), view.state.level()).map_err(invalid)?;
-        let recovery = choice(&all, wanted).for_cluster(&lost);
-        // The published dashboard would connect to the lost cluster.
-        let dashboard = Name::new(DASHBOARD_NAMESPACE).map_err(internal)?;
-        let parts = lost.clone().import_parts(&dashboard, destination.clone(), recovery.records(&all, ids));
-        let changes = parts.into_iter().map(|part| BackupChange::Import { part: Box::new(part) });
-        let mut plan = Plan::new(&recovery, &lost, changes.collect());
-        plan.answer
-            .items
-            .insert(0, Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) });
-        let services = lost.services().map(|it| &it.key).filter(|key| key.namespace != dashboard);
-        plan.answer.notes.push(format!(
-            "the state has these services and jobs: {}",
-            model::listing::first_few(services, 20)
-        ));
         Ok(plan)
     }
 }

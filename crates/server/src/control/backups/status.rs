@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use manager::View;
-use model::{BackupRecord, BackupSubject, Name, TransferPhase, TransferPurpose};
+use model::{BackupRecord, BackupSubject, Name, StoredBackup, TransferPhase, TransferPurpose};
 use proto::v1::{
     self,
     get_backups_response::{Activity, Item},
@@ -29,8 +29,17 @@ impl Control {
         };
         let view = self.view_with_agents(|_, _| asked.lists).await?;
         let (state, backups) = (&view.state, view.state.backups());
-        let all =
-            if asked.lists { self.remote(&view, destination(&view)?)?.list().await? } else { Vec::new() };
+        let (own, foreign) = match asked.lists.then(|| destination(&view)).transpose()? {
+            Some(destination) => self
+                .remote(&view, destination)?
+                .catalog()
+                .await?
+                .divide(self.backups.cluster, &destination.lineage),
+            None => Default::default(),
+        };
+        let shown = |all: &[StoredBackup]| {
+            all.iter().filter(|backup| backup.subjects.keys().all(is_meant)).map(Into::into).collect()
+        };
         let volumes = state.volumes().iter().map(|it| BackupSubject::Volume(it.key.clone()));
         let recorded = backups.records().map(|(subject, _)| subject.clone());
         let subjects: BTreeSet<_> =
@@ -42,9 +51,9 @@ impl Control {
             earlier_location: backups
                 .destination()
                 .and_then(|destination| destination.earlier_location.clone()),
-            foreign_backups: Vec::new(),
+            foreign_backups: shown(&foreign),
             items: subjects.iter().map(|subject| self.item(&view, subject)).collect(),
-            backups: all.iter().filter(|it| it.subjects.keys().all(is_meant)).map(Into::into).collect(),
+            backups: shown(&own),
         })
     }
 

@@ -1,5 +1,6 @@
 //! The destination of backups, as one node reaches it for the leader.
 
+use backups::Catalog;
 use model::{BackupDestination, BackupSubject, ClusterId, NodeId, SecretText, StoredBackup, Timestamp};
 use proto::v1::{
     self,
@@ -24,11 +25,16 @@ pub(crate) struct Remote<'a> {
 
 impl Remote<'_> {
     pub(crate) async fn open(self, work: Work) -> Result<Relay, Status> {
-        let BackupDestination { storage, recovery_key, master_key, is_drill, .. } = self.destination;
+        let BackupDestination { storage, recovery_key, master_key, .. } = self.destination;
         let key = if matches!(work, Work::Unlock(_)) { recovery_key } else { master_key }.0.clone();
         let storage = Some(storage.into());
-        let job =
-            v1::BackupJob { storage, key, is_read_only: *is_drill, cache: String::new(), work: Some(work) };
+        let job = v1::BackupJob {
+            storage,
+            key,
+            is_read_only: self.destination.is_read_only(),
+            cache: String::new(),
+            work: Some(work),
+        };
         self.relays.open(self.node, v1::open::Request::Backup(job)).await
     }
 
@@ -58,20 +64,26 @@ impl Remote<'_> {
         }
     }
 
-    /// Returns the backups, oldest first. It omits the volumes that another cluster has stored while this one existed, as
-    /// a recovery without `--drill` does.
+    pub(crate) async fn catalog(self) -> Result<Catalog, Status> {
+        Ok(Catalog::new(self.run(Work::List(Nothing {})).await?.iter().filter_map(backup_in).collect()))
+    }
+
+    /// Like [`Remote::catalog`], before a write. Fails if another cluster has replaced this one.
+    pub(crate) async fn owned_catalog(self) -> Result<Catalog, Status> {
+        let catalog = self.catalog().await?;
+        let Some(successor) = catalog.successor_of(self.cluster, &self.destination.lineage) else {
+            return Ok(catalog);
+        };
+        Err(Status::failed_precondition(format!(
+            "cluster {successor} has replaced this one and taken over the destination, so nothing here is backed up. \
+             Save what you need with `wharf volume backup`, and shut this cluster down. To keep it, give `wharf backup \
+             setup` another destination, or this one with --take-over"
+        )))
+    }
+
+    /// Returns the backups that this cluster has made or inherited, oldest first.
     pub(crate) async fn list(self) -> Result<Vec<StoredBackup>, Status> {
-        let (reports, tag) =
-            (self.run(Work::List(Nothing {})).await?, backups::tags::of_cluster(self.cluster));
-        let is_own = |report: &Report| matches!(report, Report::Snapshot(it) if it.tags.contains(&tag));
-        let mut all: Vec<_> = reports.iter().filter_map(|it| Some((backup_in(it)?, is_own(it)))).collect();
-        all.sort_by_key(|(backup, _)| (backup.sequence, backup.at));
-        let mut has_begun = false;
-        all.retain(|(backup, is_own)| {
-            has_begun |= is_own;
-            *is_own || !has_begun || backup.subjects.keys().all(|it| it.volume().is_none())
-        });
-        Ok(all.into_iter().map(|(backup, _)| backup).collect())
+        Ok(self.catalog().await?.divide(self.cluster, &self.destination.lineage).0)
     }
 
     /// Returns the encrypted file of a backup of the state.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use backups::{Task, Work};
+use backups::{Catalog, Task, Work};
 use bytes::Bytes;
 use manager::Codec;
 use model::{BackupDestination, BackupSubject, ClusterId, NodeId, Phase, ReplicaId, StoredBackup};
@@ -35,8 +35,9 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
     show(Default::default());
     let work = match &task.work {
         Work::Save(backup) => {
+            remote.owned_catalog().await?;
             run_commands(leader, task, node).await?;
-            job::Work::Save(save(task, backup, remote.cluster))
+            job::Work::Save(save(task, backup))
         }
         Work::Restore(restores) => {
             let folders = restores.iter().map(|(subject, restore)| Folder {
@@ -50,14 +51,16 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
         }
         // The day of the last success chooses the part, so a damaged part is read until it is repaired.
         Work::Check => {
+            remote.owned_catalog().await?;
             let last = backups.record(&BackupSubject::Check).and_then(|check| check.done_at);
             job::Work::Check(last.map_or(0, |at| (at.0 / DAY_MS) as u32))
         }
         Work::Prune => {
-            let all = remote.list().await?;
-            check_sole_writer(&all, leader.backups.cluster, destination)?;
+            let catalog = remote.owned_catalog().await?;
+            check_sole_writer(&catalog, remote.cluster, destination)?;
+            let (own, foreign) = catalog.divide(remote.cluster, &destination.lineage);
             job::Work::Prune(v1::BackupIds {
-                ids: backups::expired(&leader.event_loop.view().await?.state, &all),
+                ids: backups::expired(&leader.event_loop.view().await?.state, &own, &foreign),
             })
         }
     };
@@ -75,7 +78,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
     Ok(results(task, &Remote::follow(relay, show).await?))
 }
 
-fn save(task: &Task, backup: &StoredBackup, cluster: ClusterId) -> job::Save {
+fn save(task: &Task, backup: &StoredBackup) -> job::Save {
     let folder = |it: &BackupSubject| Folder {
         subject: it.to_string(),
         copy: task.copy_of(it).map_or(0, |id| id.0),
@@ -84,11 +87,8 @@ fn save(task: &Task, backup: &StoredBackup, cluster: ClusterId) -> job::Save {
     let last = |it| Some(task.state.backups().record(it)?.last.as_ref()?.id.clone());
     let mut parents: Vec<String> = task.subjects.iter().filter_map(last).collect();
     parents.dedup();
-    let (folders, tags) = (
-        task.subjects.iter().map(folder).collect(),
-        [backups::tags::write(backup), vec![backups::tags::of_cluster(cluster)]].concat(),
-    );
-    job::Save { folders, parents, tags, begun_unix_ms: clock::wall().0 }
+    let folders = task.subjects.iter().map(folder).collect();
+    job::Save { folders, parents, tags: backups::tags::write(backup), begun_unix_ms: clock::wall().0 }
 }
 
 fn results(task: &Task, reports: &[Report]) -> Vec<BackupChange> {
@@ -120,19 +120,23 @@ fn encrypt(state: &State, cluster: ClusterId, recovery_key: &str) -> Result<Vec<
     write().map_err(internal)
 }
 
-/// Fails if a cluster was recovered while the original still runs. Each would displace the backups of the other.
+/// Fails if a rival has made a backup since the setup. Each could delete data that the other one is about to use.
 fn check_sole_writer(
-    all: &[StoredBackup],
+    catalog: &Catalog,
     cluster: ClusterId,
     destination: &BackupDestination,
 ) -> Result<(), Status> {
-    let recent = all.iter().filter(|backup| (destination.since..=clock::wall()).contains(&backup.at));
-    match recent.filter_map(|it| it.subjects.get(&BackupSubject::State)).find(|id| **id != cluster.0) {
+    let is_recent = |backup: &StoredBackup| (destination.since..=clock::wall()).contains(&backup.at);
+    match catalog
+        .writers()
+        .into_iter()
+        .find(|other| *other != cluster && catalog.made_by(*other).any(is_recent))
+    {
         None => Ok(()),
         Some(other) => Err(Status::failed_precondition(format!(
-            "cluster {} writes to the same destination; run `wharf backup off` in one of the two, and `wharf backup \
-             setup` again in the other",
-            ClusterId(*other)
+            "cluster {other} writes to the same destination; run `wharf backup off` in one of the two, and `wharf backup \
+             setup --take-over {}` in the other",
+            destination.storage.location
         ))),
     }
 }
