@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CopyId, KeptCopy, NodeId, Timestamp, VolumeCopy};
+use model::{CopyId, NodeId, Timestamp, VolumeCopy};
 use store::{ReportedCopies, VolumeChange};
 
 /// Returns the changes that begin the deletion of copies, or take it back.
@@ -17,11 +17,19 @@ pub fn removals(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeChange
 
 fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
     let state = cluster.state;
-    let kept = state.volumes().iter().flat_map(|volume| &volume.kept).chain(state.volumes().expiring());
+    let kept = state.volumes().iter().flat_map(|volume| &volume.kept).filter(|kept| kept.until <= now);
+    let expiring =
+        state.volumes().expiring().filter(|kept| kept.until <= now || lacks_space(cluster, kept.copy.node));
     // The copy on a node that is down can have the newest data of a restored volume.
     let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
-    let is_over = |kept: &&KeptCopy| kept.until <= now && !is_down(kept.copy.node);
-    kept.filter(is_over).map(|kept| kept.copy).collect()
+    kept.chain(expiring).map(|kept| kept.copy).filter(|copy| !is_down(copy.node)).collect()
+}
+
+fn lacks_space(cluster: ReportedCopies<'_>, node: NodeId) -> bool {
+    cluster
+        .observed
+        .symptoms(node)
+        .is_some_and(|symptoms| symptoms.is_disk_filling || symptoms.free_inodes.is_some())
 }
 
 /// Returns the copies on a node that the state wants deleted, although they have the newest data. A cluster backup can

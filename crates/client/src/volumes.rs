@@ -25,6 +25,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Listing {
     pub volumes: Vec<VolumeView>,
     pub unknown: Vec<UnknownCopy>,
+    /// The data of deleted volumes that users can still adopt.
+    pub deleted: Vec<UnknownCopy>,
 }
 
 /// A volume that the cluster knows.
@@ -62,7 +64,7 @@ pub struct UnknownCopy {
     pub node: String,
     pub is_partial: bool,
     pub is_newer: bool,
-    /// Set for the data of an expired preview.
+    /// Set for the data of a deleted volume or of a failed restore.
     pub expires_at: Option<Timestamp>,
 }
 
@@ -71,6 +73,7 @@ impl Listing {
         Ok(Listing {
             volumes: all(wire.volumes, VolumeView::read)?,
             unknown: all(wire.unknown_copies, UnknownCopy::read)?,
+            deleted: all(wire.deleted_copies, UnknownCopy::read)?,
         })
     }
 
@@ -86,6 +89,11 @@ impl Listing {
 
     pub fn unknown_of(&self, key: &VolumeKey) -> impl Iterator<Item = &UnknownCopy> {
         self.unknown.iter().filter(move |unknown| unknown.volume == *key)
+    }
+
+    /// Iterates over the copies that only a user's adoption would bring into use.
+    pub fn spare_of(&self, key: &VolumeKey) -> impl Iterator<Item = &UnknownCopy> {
+        self.unknown_of(key).chain(self.deleted.iter().filter(move |deleted| deleted.volume == *key))
     }
 }
 
@@ -194,7 +202,8 @@ impl UnknownCopy {
 
     pub fn state(&self) -> String {
         if let Some(at) = self.expires_at {
-            return format!("copy {} of an expired preview, kept until {}", self.id, utc(at));
+            let origin = if self.is_partial { "an unfinished restore" } else { "a deleted volume" };
+            return format!("copy {} of {origin}, kept until {}", self.id, utc(at));
         }
         match (self.is_partial, self.is_newer) {
             (true, _) => format!("unknown copy {}, incomplete", self.id),

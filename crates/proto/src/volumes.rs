@@ -174,6 +174,7 @@ table::oneofs! {
             copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
         } => Restore(change::Restore) in "restore",
         Remove { volume: message } => Remove in "remove",
+        Retire { volume: message } => Retire in "retire",
         Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(change::Copies),
         Forget { copies as ids: each(newtype(CopyId)) } => Forget(change::CopyIds),
         Adopt {

@@ -50,7 +50,7 @@ impl State {
 
     /// Returns the parent of a namespace that would become a preview with its first object. Of several declarations
     /// with `previews`, the longest name wins.
-    pub(crate) fn future_parent(&self, name: &Name) -> Option<&Arc<Namespace>> {
+    pub fn future_parent(&self, name: &Name) -> Option<&Arc<Namespace>> {
         let text = name.as_str();
         let mut parents = text.rmatch_indices('-').filter_map(|(end, _)| self.namespaces.get(&text[..end]));
         let parent = parents.find(|parent| parent.allowance.previews.is_some())?;

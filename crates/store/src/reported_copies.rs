@@ -118,6 +118,13 @@ impl<'a> ReportedCopies<'a> {
         })
     }
 
+    /// Returns the data of a deleted volume of this name, unless there are several.
+    pub fn only_deleted(self, volume: &VolumeKey) -> Option<CopyId> {
+        let mut deleted = self.unknown(volume);
+        deleted.retain(|unknown| unknown.role == CopyRole::Deleted && !unknown.is_partial);
+        if let [only] = &deleted[..] { Some(only.copy.id) } else { None }
+    }
+
     /// Whether a replica has a copy that a newer one has replaced.
     pub fn is_outdated(self, replica: &Replica) -> bool {
         self.state.has_other_copy(replica, |volume| self.newer(volume))

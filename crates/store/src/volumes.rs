@@ -18,7 +18,7 @@ pub struct Volumes {
     pub(crate) transfers: OrdMap<TransferKey, Arc<Transfer>>,
     /// Copies that their nodes have to delete.
     pub(crate) unwanted: OrdMap<CopyId, NodeId>,
-    /// The copies of volumes that wharf has deleted by itself. Users can adopt them like unknown copies for a while.
+    /// The copies of deleted volumes and of failed restores. Users can adopt them like unknown copies for a while.
     pub(crate) expiring: OrdMap<CopyId, KeptCopy>,
 }
 
@@ -37,6 +37,8 @@ pub enum VolumeChange {
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Removes a volume that no service uses, with all its copies.
     Remove { volume: VolumeKey },
+    /// Like `Remove`, but its current copy stays for [`Volume::KEPT_FOR`].
+    Retire { volume: VolumeKey },
     /// Has nodes delete copies that no replica uses.
     Discard { copies: Vec<VolumeCopy> },
     /// Forgets copies that their nodes have deleted, or must not delete any more.
@@ -62,6 +64,7 @@ impl VolumeChange {
             | VolumeChange::Remove { .. }
             | VolumeChange::Discard { .. }
             | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
+            VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
         }
     }
@@ -118,7 +121,7 @@ impl Volumes {
         self.expiring.values()
     }
 
-    /// Returns when the copy of a volume that wharf has deleted is removed.
+    /// Returns when a deleted or abandoned copy is removed.
     pub fn expiry_of(&self, copy: CopyId) -> Option<Timestamp> {
         Some(self.expiring.get(&copy)?.until)
     }

@@ -20,7 +20,7 @@ use crate::{
     exit::{Code, Failure},
     verbs::confirm::confirm_deletion,
 };
-pub(super) use copies::remove_volume;
+pub(super) use copies::{Data, remove_deleted, remove_volume};
 use show::{show_details, show_list};
 
 pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
@@ -90,9 +90,15 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
         Volume::Rm { names, copy: None, consent } => {
             for name in names {
-                let found = find(client, global, &name).await?;
-                confirm_deletion(consent, "volume", [&found.volume.key])?;
-                copies::remove_volume(client, &found).await?;
+                let (key, listing) = find_any(client, global, &name).await?;
+                if listing.keys().contains(&key) {
+                    let found = find(client, global, &name).await?;
+                    confirm_deletion(consent, "volume", [&key])?;
+                    remove_volume(client, &found, Data::Delete).await?;
+                } else {
+                    confirm_deletion(consent, "the deleted volume", [&key])?;
+                    remove_deleted(client, &key.namespace, |deleted| *deleted == key).await?;
+                }
             }
         }
     }
@@ -130,8 +136,7 @@ async fn find_any(
 async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeView, Failure> {
     let (key, listing) = find_any(client, global, name).await?;
     listing.volume(&key).cloned().ok_or_else(|| {
-        let unknown =
-            listing.unknown_of(&key).next().expect("a listed volume is known or has unknown copies");
+        let unknown = listing.spare_of(&key).next().expect("a listed volume is known or has unknown copies");
         let node = &unknown.node;
         Failure::new(format!("the cluster does not know volume {key}, but node {node} has a copy of it"))
             .help(unknown.advice())
@@ -142,7 +147,11 @@ async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<Vol
 fn existing(listing: &Listing, wanted: &ServiceKey, slot: Option<u32>) -> Result<Option<VolumeKey>, Failure> {
     let is_meant =
         |key: &&VolumeKey| key.name == wanted.name && slot.is_none_or(|slot| key.slot.get() == slot);
-    let found: Vec<&VolumeKey> = listing.keys().into_iter().filter(is_meant).collect();
+    let mut found: Vec<&VolumeKey> = listing.keys().into_iter().filter(is_meant).collect();
+    if found.is_empty() {
+        found.extend(listing.deleted.iter().map(|deleted| &deleted.volume).filter(is_meant));
+        found.dedup();
+    }
     match found.as_slice() {
         [] => Ok(None),
         [only] => Ok(Some((*only).clone())),

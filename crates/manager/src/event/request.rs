@@ -143,6 +143,8 @@ pub enum VolumeRequest {
     RemoveCopy { volume: VolumeKey, copy: CopyId },
     /// Deletes a volume that no service uses.
     Remove { volume: VolumeKey },
+    /// Like `Remove`, but users can adopt its data for a day.
+    Retire { volume: VolumeKey },
     /// Deletes a copy that no replica uses.
     Discard { copy: VolumeCopy },
 }

@@ -100,6 +100,7 @@ impl<C: Codec> Manager<C> {
             | VolumeRequest::Cancel { volume }
             | VolumeRequest::Adopt { volume, .. }
             | VolumeRequest::RemoveCopy { volume, .. }
+            | VolumeRequest::Retire { volume }
             | VolumeRequest::Remove { volume } => check.volume(volume),
             // Only servers send it, for the copies that they have made for the caller.
             VolumeRequest::Discard { .. } => Ok(()),

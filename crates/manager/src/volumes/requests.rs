@@ -43,7 +43,12 @@ impl<C: Codec> Manager<C> {
             }
             VolumeRequest::Restore { volume, copy } => VolumeChange::Restore { volume, copy },
             VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
-            VolumeRequest::Remove { volume } => VolumeChange::Remove { volume },
+            VolumeRequest::Retire { volume } if self.proposed_state().level() >= FeatureLevel::RECOVERY => {
+                VolumeChange::Retire { volume }
+            }
+            VolumeRequest::Retire { volume } | VolumeRequest::Remove { volume } => {
+                VolumeChange::Remove { volume }
+            }
             VolumeRequest::RemoveCopy { volume, copy } => {
                 VolumeChange::Discard { copies: vec![self.removable_copy(volume, copy)?] }
             }
@@ -73,6 +78,7 @@ impl<C: Codec> Manager<C> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
         let id = named
             .or_else(|| copies.to_adopt(&volume))
+            .or_else(|| copies.only_deleted(&volume))
             .ok_or_else(|| VolumeError::NameCopy(volume.clone()))?;
         let is_usable =
             |copy: &VolumeCopy| self.observed.is_ready(copy.node) && !state.volumes().is_unwanted(*copy);

@@ -3506,7 +3506,7 @@ pub mod volume_transfer {
 pub struct VolumeChange {
     #[prost(uint64, tag = "9")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "volume_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11")]
+    #[prost(oneof = "volume_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12")]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
 /// Nested message and enum types in `VolumeChange`.
@@ -3586,6 +3586,9 @@ pub mod volume_change {
         /// The cluster's time is set from this time to that of the command. Deadlines keep their distance.
         #[prost(uint64, tag = "11")]
         ShiftTimeFromUnixMs(u64),
+        /// Removes a volume, and keeps its current copy for a day.
+        #[prost(message, tag = "12")]
+        Retire(super::VolumeKey),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.
@@ -3758,6 +3761,9 @@ pub struct ListVolumesResponse {
     /// Sorted like `volumes`, which need not contain their volumes.
     #[prost(message, repeated, tag = "4")]
     pub unknown_copies: ::prost::alloc::vec::Vec<UnknownCopy>,
+    /// The data of deleted volumes that users can still adopt. That of previews is in `unknown_copies`.
+    #[prost(message, repeated, tag = "5")]
+    pub deleted_copies: ::prost::alloc::vec::Vec<UnknownCopy>,
 }
 /// A copy that a node has and the cluster's state does not mention. Only users adopt or delete it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3874,6 +3880,9 @@ pub struct ChangeVolumeResponse {}
 pub struct RemoveVolumeRequest {
     #[prost(message, optional, tag = "1")]
     pub volume: ::core::option::Option<VolumeKey>,
+    /// Keeps the data for a day, if all servers support that.
+    #[prost(bool, tag = "2")]
+    pub keeps_data: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeResponse {}

@@ -116,6 +116,7 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
         time().prop_map(|from| VolumeChange::ShiftTime { from }),
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),
+        volume_key().prop_map(|volume| VolumeChange::Retire { volume }),
         vec(copy(), 0..3).prop_map(|copies| VolumeChange::Discard { copies }),
         ids().prop_map(|copies| VolumeChange::Forget { copies }),
     ];

@@ -6,7 +6,7 @@ mod restore;
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, View, VolumeRequest, explain_conflict};
-use model::{CopyId, Name, NodeId, TransferPhase, Volume, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyRole, Name, NodeId, TransferPhase, Volume, VolumeCopy, VolumeKey};
 use proto::{
     v1::{self, change_volume_request::Change},
     volumes::progress_to_wire,
@@ -37,9 +37,14 @@ impl Control {
         };
         let volumes = view.state.volumes().iter().filter(|volume| is_meant(&volume.key));
         let unknown = reported(&view).all_unknown().into_iter().filter(|unknown| is_meant(&unknown.volume));
+        let is_preview =
+            |name: &Name| view.state.preview(name).is_some() || view.state.future_parent(name).is_some();
+        let (deleted, unknown): (Vec<_>, Vec<_>) = unknown
+            .partition(|unknown| unknown.role == CopyRole::Deleted && !is_preview(&unknown.volume.namespace));
         Ok(v1::ListVolumesResponse {
             volumes: volumes.map(|volume| status(&view, volume)).collect(),
-            unknown_copies: unknown.map(|unknown| unknown_status(&view, &unknown)).collect(),
+            unknown_copies: unknown.iter().map(|unknown| unknown_status(&view, unknown)).collect(),
+            deleted_copies: deleted.iter().map(|deleted| unknown_status(&view, deleted)).collect(),
             narrowed_to: visible.unwrap_or_default().texts(),
             now_unix_ms: view.clock.cluster_time(crate::clock::now()).0,
         })
@@ -89,11 +94,16 @@ impl Control {
         &self,
         asked: Authorized<v1::RemoveVolumeRequest>,
     ) -> Result<v1::RemoveVolumeResponse, Status> {
-        let volume = volume_key(asked.into_inner().volume)?;
+        let v1::RemoveVolumeRequest { volume, keeps_data } = asked.into_inner();
+        let volume = volume_key(volume)?;
         let view = self.leaders_view().await?;
         let copies = view.state.volumes().get(&volume).into_iter().flat_map(|volume| volume.copies());
         let copies: Vec<CopyId> = copies.map(|copy| copy.id).collect();
-        self.request(Request::Volume(VolumeRequest::Remove { volume: volume.clone() })).await?;
+        let request = match keeps_data {
+            true => VolumeRequest::Retire { volume: volume.clone() },
+            false => VolumeRequest::Remove { volume: volume.clone() },
+        };
+        self.request(Request::Volume(request)).await?;
         self.wait_for_removal(&volume, &copies).await?;
         Ok(v1::RemoveVolumeResponse {})
     }

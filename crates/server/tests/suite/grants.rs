@@ -153,7 +153,11 @@ async fn a_service_beyond_the_grants_that_another_role_deployed_is_out_of_reach(
         refusal(control.start_run(ci.sends(run)).await),
         refusal(control.rebalance(ci.sends(rebalance)).await),
         refusal(control.delete(ci.sends(v1::DeleteRequest::from_iter(&[web[0].key()]))).await),
-        refusal(control.remove_volume(ci.sends(v1::RemoveVolumeRequest { volume: data.clone() })).await),
+        refusal(
+            control
+                .remove_volume(ci.sends(v1::RemoveVolumeRequest { volume: data.clone(), keeps_data: true }))
+                .await,
+        ),
         refusal(control.move_volume(ci.sends(v1::MoveVolumeRequest { volume: data, to: None })).await),
     ] {
         assert!(message.contains("service shop/web") && message.contains("`hostPid: true`"), "{message}");

@@ -106,7 +106,7 @@ effects! {
         Request::Volume(VolumeRequest::Cancel { volume }) => transfer(state, volume).is_none(),
         Request::Volume(VolumeRequest::Restore { volume, copy }) => state.volumes().next_copy(volume) == Some(*copy),
         Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume).is_some(),
-        Request::Volume(VolumeRequest::Remove { volume }) => state.volumes().get(volume).is_none(),
+        Request::Volume(VolumeRequest::Remove { volume } | VolumeRequest::Retire { volume }) => state.volumes().get(volume).is_none(),
         // A copy on a removed node is only forgotten.
         Request::Volume(VolumeRequest::RemoveCopy { volume, copy }) => state.volumes().unwanted().any(|it| it.id == *copy)
             || state.volumes().get(volume).is_some_and(|it| it.copies().any(|it| it.id == *copy && state.node(it.node).is_none())),

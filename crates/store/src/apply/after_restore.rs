@@ -22,6 +22,8 @@ impl State {
 
     /// Prepares a state from a backup for nodes that have continued without it.
     pub fn mark_restored(&mut self) {
+        // A user may have adopted them, so they become unknown copies.
+        self.volumes.expiring.clear();
         let after = Arc::make_mut(&mut self.after_restore);
         after.unchecked = self.nodes.keys().copied().collect();
         after.generations = self.services.values().map(|it| (it.key.clone(), it.generation)).collect();

@@ -3,7 +3,7 @@
 //! To clear a namespace, its services are deleted. The command that removes the last of them also removes all other
 //! objects, so no leader and no client has to remember a next step. Until then nothing can be added.
 
-use model::{Event, EventKind, FeatureLevel, KeptCopy, Name, Preview, Timestamp, Volume};
+use model::{Event, EventKind, FeatureLevel, Name, Preview, Timestamp};
 
 use super::{Changes, Outcome, Rejected};
 use crate::{Command, NamespaceContents, PushChange, State, Step, TrustChange, VolumeChange};
@@ -60,7 +60,10 @@ impl State {
             Command::PushImage(PushChange::Forget(image)) => removes(&image.namespace),
             Command::PushImage(PushChange::Remove { name, .. }) => removes(&name.namespace),
             Command::Trust(TrustChange::RemoveRegistryLogin { namespace, .. }) => removes(namespace),
-            Command::Volumes { change: VolumeChange::Remove { volume }, .. } => removes(&volume.namespace),
+            Command::Volumes {
+                change: VolumeChange::Remove { volume } | VolumeChange::Retire { volume },
+                ..
+            } => removes(&volume.namespace),
             Command::ClearNamespace { name, .. } => removes(name),
             _ => Effect::None,
         }
@@ -109,9 +112,7 @@ impl State {
         }
         if is_expired && self.level >= FeatureLevel::BACKUPS {
             let copies: Vec<_> = self.volumes.of_namespace(&name).map(|volume| volume.current).collect();
-            self.volumes.expiring.extend(
-                copies.into_iter().map(|copy| (copy.id, KeptCopy { copy, until: at + Volume::KEPT_FOR })),
-            );
+            copies.into_iter().for_each(|copy| self.let_expire(copy, at));
         }
         self.clearing.insert(name);
         Ok((Outcome::Deleted, changes))

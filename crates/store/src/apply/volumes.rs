@@ -29,7 +29,14 @@ impl State {
                 self.request_backups(vec![model::BackupSubject::Volume(volume.clone())]);
                 self.adopt_copy(volume, copy, above, at)
             }
-            VolumeChange::Remove { volume } => self.remove_volume(&volume, at)?,
+            VolumeChange::Remove { volume } => {
+                self.unused_copy(&volume)?;
+                self.drop_volume(&volume, at)
+            }
+            VolumeChange::Retire { volume } => {
+                self.let_expire(self.unused_copy(&volume)?, at);
+                self.drop_volume(&volume, at)
+            }
             VolumeChange::ShiftTime { from } => {
                 self.shift_deadlines(from, at);
                 Changes::default()
@@ -209,13 +216,18 @@ impl State {
         changes
     }
 
-    fn remove_volume(&mut self, key: &VolumeKey, at: Timestamp) -> Result<Changes, Rejected> {
+    /// Returns the current copy of a volume that no service uses.
+    fn unused_copy(&self, key: &VolumeKey) -> Result<VolumeCopy, Rejected> {
         let by: Vec<ServiceKey> = self.slot_users(key).cloned().collect();
         if !by.is_empty() {
             return Err(Rejected::VolumeInUse { volume: key.clone(), by });
         }
-        self.volumes.get(key).ok_or_else(|| Rejected::NoVolume(key.clone()))?;
-        Ok(self.drop_volume(key, at))
+        Ok(self.volumes.get(key).ok_or_else(|| Rejected::NoVolume(key.clone()))?.current)
+    }
+
+    /// Keeps a copy for a while that belongs to no volume.
+    pub(super) fn let_expire(&mut self, copy: VolumeCopy, at: Timestamp) {
+        self.volumes.expiring.insert(copy.id, KeptCopy { copy, until: at + Volume::KEPT_FOR });
     }
 
     /// Removes a volume without users, and has nodes delete its copies.

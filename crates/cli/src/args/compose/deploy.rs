@@ -206,6 +206,9 @@ pub struct Down {
     /// folders are kept
     #[arg(short, long)]
     pub volumes: bool,
+    /// Delete the data of these volumes at once. Otherwise `wharf volume adopt` can bring it back for a day
+    #[arg(long, requires = "volumes")]
+    pub now: bool,
     /// Also delete the services that the project no longer contains
     #[arg(long, env = REMOVE_ORPHANS, hide_env_values = true, value_parser = BoolishValueParser::new())]
     pub remove_orphans: bool,

@@ -35,7 +35,7 @@ use crate::{
         confirm::confirm_deletion,
         delete,
         image::push::name_in_cluster,
-        volume,
+        volume::{self, Data},
     },
     wait::{self, WaitTarget},
 };
@@ -102,10 +102,14 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
     // An earlier command may have begun the deletion of some.
     await_deletions(client, &namespace, &removal.services, timeout).await?;
     leftovers::remove(client, &namespace).await?;
+    if args.now {
+        volume::remove_deleted(client, &namespace, |key| removal.volumes.contains(&key.name)).await?;
+    }
+    let data = if args.now { Data::Delete } else { Data::KeepForADay };
     for found in volumes::list_again(client, Some(&namespace)).await?.volumes {
         let key = &found.volume.key;
         match (args.volumes && removal.volumes.contains(&key.name), found.users().first()) {
-            (true, None) => volume::remove_volume(client, &found).await?,
+            (true, None) => volume::remove_volume(client, &found, data).await?,
             (true, Some(user)) => say(format_args!("volume {key} is kept, because service {user} uses it")),
             (false, None) => say(kept_volume(key)),
             (false, Some(_)) => {}
@@ -346,7 +350,7 @@ pub(super) async fn delete_with_anonymous_volumes(
     delete_services(client, namespace, keys).await?;
     for found in volumes::list_again(client, Some(namespace)).await?.volumes {
         if anonymous.contains(&found.volume.key.name) && found.users().is_empty() {
-            volume::remove_volume(client, &found).await?;
+            volume::remove_volume(client, &found, Data::Delete).await?;
         }
     }
     Ok(())

@@ -42,7 +42,9 @@ async fn remove_volumes(client: &mut Client, namespace: &Name) -> Result<(), Fai
         let key = &found.volume.key;
         if is_volume_of_run(&key.name) && found.users().is_empty() {
             // Its node may be down. The next command tries again.
-            let _ = client.remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()) }).await;
+            let _ = client
+                .remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()), keeps_data: false })
+                .await;
         }
     }
     Ok(())

@@ -4,7 +4,7 @@ use client::{
     Client,
     volumes::{VolumeView, list_again},
 };
-use model::{CopyId, VolumeKey};
+use model::{CopyId, Name, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Adopt, Change},
@@ -46,18 +46,45 @@ pub(super) async fn remove_copy(client: &mut Client, key: &VolumeKey, copy: Copy
     Ok(())
 }
 
+/// Deletes the data that is left of some deleted volumes.
+pub async fn remove_deleted(
+    client: &mut Client,
+    namespace: &Name,
+    is_meant: impl Fn(&VolumeKey) -> bool,
+) -> Result<(), Failure> {
+    let listing = list_again(client, Some(namespace)).await?;
+    for deleted in listing.deleted.iter().filter(|deleted| is_meant(&deleted.volume)) {
+        remove_copy(client, &deleted.volume, deleted.id).await?;
+    }
+    Ok(())
+}
+
+/// The fate of the data of a deleted volume.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Data {
+    Delete,
+    KeepForADay,
+}
+
 /// Deletes a volume with the copies that the cluster knows, and names the others.
-pub async fn remove_volume(client: &mut Client, found: &VolumeView) -> Result<(), Failure> {
+pub async fn remove_volume(client: &mut Client, found: &VolumeView, data: Data) -> Result<(), Failure> {
     let key = &found.volume.key;
-    let removing = client.remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()) });
+    let removing = client.remove_volume(v1::RemoveVolumeRequest {
+        volume: Some(key.into()),
+        keeps_data: data == Data::KeepForADay,
+    });
     transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
     say(format_args!("volume {key} deleted"));
     if found.is_on_removed_node() {
         eprint("note: its node was removed from the cluster, so the data stays on the disk of that host\n");
     }
     // Nodes can report copies while the volume is deleted, so the earlier listing is outdated.
-    for unknown in list_again(client, Some(&key.namespace)).await?.unknown_of(key) {
-        eprint(&format!("note: node {} keeps an unknown copy of it: {}\n", unknown.node, unknown.advice()));
+    for unknown in list_again(client, Some(&key.namespace)).await?.spare_of(key) {
+        let kept = match unknown.expires_at {
+            Some(_) => "data of it for up to a day",
+            None => "an unknown copy of it",
+        };
+        eprint(&format!("note: node {} keeps {kept}: {}\n", unknown.node, unknown.advice()));
     }
     Ok(())
 }

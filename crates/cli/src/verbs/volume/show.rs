@@ -61,6 +61,9 @@ pub(super) fn show_list(listing: &Listing, options: &ListOptions) -> Result<(), 
     if options.output().is_data() {
         return Ok(());
     }
+    for deleted in &listing.deleted {
+        eprint(&format!("note: node {} has {}: {}\n", deleted.node, deleted.state(), deleted.advice()));
+    }
     if keys.is_empty() {
         eprint("no volumes; a service gets them with `mounts: [{ target: /data, volume: NAME }]`\n");
     } else if !listing.unknown.is_empty() {
@@ -104,6 +107,12 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
         rows.push((
             "Unknown copy",
             format!("{directory} on {}{incomplete}: {}", unknown.node, unknown.advice()),
+        ));
+    }
+    for deleted in listing.deleted.iter().filter(|deleted| deleted.volume == *key) {
+        rows.push((
+            "Deleted data",
+            format!("on {}, {}: {}", deleted.node, deleted.state(), deleted.advice()),
         ));
     }
     let row = |(label, value)| format!("{:<14}{value}", format!("{label}:"));
