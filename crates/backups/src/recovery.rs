@@ -32,6 +32,12 @@ impl<'a> Choice<'a> {
         })
     }
 
+    /// Returns the newest backup of each volume that has had a name, newest first.
+    pub fn lives(self, volume: &BackupSubject) -> Vec<&'a StoredBackup> {
+        let mut seen = BTreeSet::new();
+        self.of(volume).filter(|backup| seen.insert(backup.subjects[volume])).collect()
+    }
+
     /// Returns the volumes of a node, and the images that no other node has.
     pub fn for_host(
         self,
@@ -124,6 +130,24 @@ impl Recovery<'_> {
             state.volumes().get(key).is_some_and(|volume| volume.is_host_folder())
                 && own.iter().any(|(_, own)| others.iter().any(|(_, other)| own.overlaps(*other)))
         })
+    }
+
+    /// Returns a sentence for each volume whose name has belonged to another one with backups.
+    pub fn other_lives(&self, all: &[StoredBackup]) -> Vec<String> {
+        let sentence = |(source, chosen): &(BackupSubject, Option<&StoredBackup>)| {
+            let key = source.volume()?;
+            let life = chosen.map(|backup| backup.subjects[source]);
+            let other = all
+                .iter()
+                .rfind(|backup| backup.subjects.get(source).is_some_and(|own| Some(*own) != life))?;
+            Some(format!(
+                "{key} was once deleted and created again; `wharf backup restore {key} --at {:.8}` brings the other \
+                 volume of that name, as of {}",
+                other.id,
+                model::schedule::utc(other.at)
+            ))
+        };
+        self.0.values().filter_map(sentence).collect()
     }
 
     /// Returns sentences about data that will not match other data, or the programs in `state`.

@@ -2,9 +2,12 @@
 
 mod cluster;
 
-use backups::Recovery;
+use backups::{Choice, Recovery};
 use manager::{MemberRequest, Request, View};
-use model::{IdSource, Member, MemberPart, Node, RestoreCause};
+use model::{
+    BackupSubject, IdSource, Member, MemberPart, Millis, Node, RestoreCause, StoredBackup, Timestamp,
+    schedule::utc,
+};
 use proto::v1::{
     self,
     restore_backups_request::{Scope, Volumes},
@@ -13,13 +16,16 @@ use proto::v1::{
 use store::{BackupChange, State};
 use tonic::Status;
 
-use super::{Control, choice, destination, newest, reported, subject};
+use super::{Control, choice, destination, newest, reported, setup::earlier_backups, subject};
 use crate::{
     access::Authorized,
     administration::members::member_error,
     control::nodes,
-    grpc_errors::{internal, invalid, request_error, stopped},
+    grpc_errors::{internal, invalid, refuse, request_error, stopped},
 };
+
+/// The age up to which a volume may be the empty successor of one that was deleted by mistake.
+const YOUNG: Millis = Millis::from_secs(7 * 24 * 3_600);
 
 struct Plan {
     answer: v1::RestoreBackupsResponse,
@@ -29,14 +35,14 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(recovery: &Recovery<'_>, state: &State, changes: Vec<BackupChange>) -> Plan {
+    fn new(recovery: &Recovery<'_>, state: &State, all: &[StoredBackup], changes: Vec<BackupChange>) -> Plan {
         let items = recovery.0.iter().map(|(subject, (_, backup))| Item {
             subject: subject.to_string(),
             backup: backup.map(Into::into),
         });
         let answer = v1::RestoreBackupsResponse {
             items: items.collect(),
-            notes: Vec::from_iter(recovery.warnings(state)),
+            notes: recovery.warnings(state).into_iter().chain(recovery.other_lives(all)).collect(),
             idle_services: Vec::new(),
         };
         Plan { answer, server: None, changes }
@@ -89,13 +95,7 @@ impl Control {
                 .volume()
                 .and(source.volume())
                 .ok_or_else(|| invalid("only volumes are restored one by one"))?;
-            let earlier = destination(view)?.earlier_location.as_deref().map(super::setup::earlier_backups);
-            let backup = newest(choice(&all, wanted), &source).map_err(|missing| match earlier {
-                Some(hint) => {
-                    crate::grpc_errors::refuse(v1::Reason::NotFound, format!("{}; {hint}", missing.message()))
-                }
-                None => missing,
-            })?;
+            let backup = volume_backup(view, choice(&all, wanted), &source)?;
             recovery.0.insert(target, (source, Some(backup)));
         }
         if let Some(key) = recovery.overlapping(&view.state).next() {
@@ -105,7 +105,7 @@ impl Control {
             )));
         }
         let restores = recovery.restores(RestoreCause::Request, node, ids);
-        Ok(Plan::new(&recovery, &view.state, vec![BackupChange::Restore { restores, lost: None }]))
+        Ok(Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost: None }]))
     }
 
     async fn plan_host(
@@ -120,7 +120,8 @@ impl Control {
         let all = self.remote(view, destination(view)?)?.list().await?;
         let recovery = choice(&all, wanted).for_host(reported(view), node.info.id);
         let (restores, lost) = (recovery.restores(RestoreCause::LostHost, None, ids), Some(node.info.id));
-        let mut plan = Plan::new(&recovery, &view.state, vec![BackupChange::Restore { restores, lost }]);
+        let mut plan =
+            Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost }]);
         plan.server = lost_server(view, &node).cloned();
         let server = plan.server.iter().map(|it| format!("server {} is removed from the cluster", it.name));
         plan.answer
@@ -128,6 +129,41 @@ impl Control {
             .extend(server.chain([format!("node {} is removed from the cluster", node.info.name)]));
         Ok(plan)
     }
+}
+
+/// Returns the backup of a volume that a user means. Fails if that may be one of a deleted volume of the same name.
+fn volume_backup<'a>(
+    view: &View,
+    choice: Choice<'a>,
+    volume: &BackupSubject,
+) -> Result<&'a StoredBackup, Status> {
+    let is_named = !choice.id.is_empty() || choice.not_after.is_some();
+    if let [last, _, ..] = choice.lives(volume)[..]
+        && !is_named
+        && crate::clock::wall().since(Timestamp(last.subjects[volume])) < YOUNG
+    {
+        let lives = choice.lives(volume).into_iter().map(|backup| {
+            let life = if backup.id == last.id { "the last volume" } else { "a deleted one" };
+            format!(
+                "--at {:.8} ({life}, {} as of {})",
+                backup.id,
+                model::Bytes(backup.bytes).roughly(),
+                utc(backup.at)
+            )
+        });
+        return Err(Status::failed_precondition(format!(
+            "{} was deleted and created again; choose its backup: {}",
+            volume.label(),
+            model::listing::first_few(lives, 5)
+        )));
+    }
+    let earlier = destination(view)?.earlier_location.as_deref();
+    newest(choice, volume).map_err(|missing| match earlier {
+        Some(location) => {
+            refuse(v1::Reason::NotFound, format!("{}; {}", missing.message(), earlier_backups(location)))
+        }
+        None => missing,
+    })
 }
 
 /// Returns the server on the host of a node, unless it still answers the leader.

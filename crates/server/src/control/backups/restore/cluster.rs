@@ -67,7 +67,7 @@ impl Control {
         let dashboard = Name::new(DASHBOARD_NAMESPACE).map_err(internal)?;
         let parts = lost.clone().import_parts(&dashboard, destination.clone(), recovery.records(&all, ids));
         let changes = parts.into_iter().map(|part| BackupChange::Import { part: Box::new(part) });
-        let mut plan = Plan::new(&recovery, &lost, changes.collect());
+        let mut plan = Plan::new(&recovery, &lost, &all, changes.collect());
         let state = Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) };
         plan.answer.items.insert(0, state);
         let services = lost.services().map(|service| &service.key).filter(|key| key.namespace != dashboard);
