@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    BackupRecord, BackupSubject, IdSource, NodeId, PendingRestore, RestoreCause, StoredBackup, Timestamp,
-    Version, Volume, VolumeKey,
+    BackupRecord, BackupSubject, FeatureLevel, IdSource, NodeId, PendingRestore, RestoreCause, StoredBackup,
+    Timestamp, Version, Volume, VolumeKey,
 };
 use store::{ReportedCopies, State};
 
@@ -79,42 +79,53 @@ impl<'a> Choice<'a> {
 impl Recovery<'_> {
     pub fn restores(
         &self,
+        state: &State,
         cause: RestoreCause,
         node: Option<NodeId>,
         ids: &mut IdSource,
     ) -> BTreeMap<BackupSubject, PendingRestore> {
+        // The state of a lost cluster can be older than the cluster that gets it.
+        let is_stored = state.level() >= FeatureLevel::RECOVERY || cause == RestoreCause::LostCluster;
         let restores = self.0.iter().filter_map(|(subject, (source, backup))| {
-            let (id, backup, source) = (ids.next_u64(), (*backup)?.id.clone(), source.clone());
-            Some((
-                subject.clone(),
-                PendingRestore { id, backup, source, node, cause, failure: None, data_time: None },
-            ))
+            let backup = (*backup)?;
+            let data_time = Some(data_time(subject, backup)).filter(|_| is_stored);
+            let restore = PendingRestore {
+                id: ids.next_u64(),
+                backup: backup.id.clone(),
+                source: source.clone(),
+                node,
+                cause,
+                failure: None,
+                data_time,
+            };
+            Some((subject.clone(), restore))
         });
         restores.collect()
     }
 
     /// Returns the records with which a new cluster continues the backups of a lost one.
-    pub fn records(&self, all: &[StoredBackup], ids: &mut IdSource) -> BTreeMap<BackupSubject, BackupRecord> {
-        let restores = self
-            .restores(RestoreCause::LostCluster, None, ids)
-            .into_iter()
-            .map(|(subject, it)| (subject, Some(it)));
-        let record = |(subject, restore): (BackupSubject, _)| {
-            let last = all.iter().rfind(|it| it.subjects.contains_key(&subject)).cloned();
-            // The first backup of the state takes the destination over.
-            let requested = (subject == BackupSubject::State).then(Version::default);
-            (
-                subject,
-                BackupRecord {
-                    requested,
-                    done_at: last.as_ref().map(|it| it.at),
-                    last,
-                    restore,
-                    ..BackupRecord::default()
-                },
-            )
+    pub fn records(
+        &self,
+        lost: &State,
+        all: &[StoredBackup],
+        ids: &mut IdSource,
+    ) -> BTreeMap<BackupSubject, BackupRecord> {
+        let mut restores = self.restores(lost, RestoreCause::LostCluster, None, ids);
+        let record = |subject: &BackupSubject| {
+            let last = all.iter().rfind(|backup| backup.subjects.contains_key(subject)).cloned();
+            let continued =
+                BackupRecord { done_at: last.as_ref().map(|last| last.at), last, ..BackupRecord::default() };
+            let record = match (subject, restores.remove(subject)) {
+                // The first backup of the state takes the destination over.
+                (BackupSubject::State, _) => {
+                    BackupRecord { requested: Some(Version::default()), ..continued }
+                }
+                (_, None) => BackupRecord { was_lost: subject.volume().is_some(), ..BackupRecord::default() },
+                (_, restore) => BackupRecord { restore, ..continued },
+            };
+            (subject.clone(), record)
         };
-        restores.chain([(BackupSubject::State, None)]).map(record).collect()
+        self.0.keys().chain([&BackupSubject::State]).map(record).collect()
     }
 
     /// Iterates over the folders of hosts that become volumes although services mount a path above or below them.
@@ -178,17 +189,25 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
                 };
                 warnings.insert(format!("volume {other} belongs to the same replicas as {key}, but {fate}"));
             }
-            let migrated = state.services_in(&key.namespace).filter(|service| {
-                let is_later = |run: &model::Run| run.created_at > backup.at;
-                service.spec.begins_with_run() && service.runs.last_success().is_some_and(is_later)
-            });
-            warnings.extend(migrated.map(|it| {
+            let time = data_time(&BackupSubject::Volume(key.clone()), backup);
+            let lost =
+                state.services_in(&key.namespace).filter(|script| state.has_run_since(script, key, time));
+            warnings.extend(lost.map(|script| {
                 format!(
-                    "the last migration of {} is newer than the data, and is not repeated by itself",
-                    it.key
+                    "the last run of {} is newer than the data; deploy afterwards, which runs it again",
+                    script.key
                 )
             }));
         }
         warnings
+    }
+}
+
+/// Returns the time up to which a backup has the work of the scripts around its target. The data of another volume has
+/// none of it.
+fn data_time(target: &BackupSubject, backup: &StoredBackup) -> Timestamp {
+    match backup.subjects.contains_key(target) {
+        true => backup.details.data_time.unwrap_or(backup.at),
+        false => Timestamp(0),
     }
 }

@@ -3,8 +3,8 @@
 use model::{ScriptState, Service, ServiceKey};
 use store::{Apply, Observations, State};
 
-/// Returns the index of an unchanged apply that needs a new revision: its script has failed, or the request replaces a
-/// service that it prepares. That revision can make further ones due.
+/// Returns the index of an unchanged apply that needs a new revision: its script has failed or is lost, or the request
+/// replaces a service that it prepares. That revision can make further ones due.
 pub(crate) fn next_due(state: &State, observed: &Observations, applies: &[Apply]) -> Option<usize> {
     let unchanged = |apply: &Apply| {
         let service = state.service(&apply.service)?;
@@ -17,7 +17,8 @@ pub(crate) fn next_due(state: &State, observed: &Observations, applies: &[Apply]
             Some(job) => job.follow_dependencies && apply.spec.begins_with_run(),
             None => service.spent_slots().values().any(|script| *script == ScriptState::Succeeded),
         };
-        follows && service.dependencies().any(is_replaced) || has_failed(state, observed, service)
+        let is_lost = service.rollout.phase.is_over() && state.lost_script(service).is_some();
+        follows && service.dependencies().any(is_replaced) || has_failed(state, observed, service) || is_lost
     })
 }
 

@@ -138,6 +138,8 @@ kinds! {
     VolumeData = "volume-data", "Volume data in doubt";
     /// Nodes run a later deploy of a service than the restored state has.
     StateOutdated = "state-outdated", "Restored state is outdated";
+    /// Restored data lacks the work of a migration or another script.
+    ScriptLost = "script-lost", "Data lacks a migration";
     ProxyFailed = "proxy-failed", "Proxy failed";
     /// The rollout rolls back, has rolled back, or is paused after a failure.
     RolloutFailed = "rollout-failed", "Rollout failed";

@@ -57,6 +57,20 @@ pub(super) fn outdated_services(view: &View) -> impl Iterator<Item = Problem> {
     })
 }
 
+pub(super) fn lost_scripts(view: &View) -> impl Iterator<Item = Problem> {
+    view.state.services().filter_map(|service| {
+let volume = view.state.lost_script(service)?;
+let key = service.key.clone();
+let reason = format!(
+            "the data in volume {volume} is from before its last run, so programs may meet an old schema; the next \
+             `wharf up` or `wharf apply` runs it again"
+);
+let command = format!("wharf describe {key}");
+let subject = if service.spec.is_job() { Subject::Job(key) } else { Subject::Service(key) };
+Some(Problem::new(ProblemKind::ScriptLost, Severity::Warning, subject, reason, command))
+})
+}
+
 #[cfg(test)]
 mod tests {
     use model::*;

@@ -72,7 +72,8 @@ pub fn find(view: &View, facts: Facts) -> Findings {
     all.extend(
         backups::problems(view, ::backups::Now { cluster: now, wall })
             .into_iter()
-            .chain(backups::outdated_services(view)),
+            .chain(backups::outdated_services(view))
+            .chain(backups::lost_scripts(view)),
     );
     Findings { problems: merged(all.into_iter()), is_complete: hosts::have_reported(view, now) }
 }

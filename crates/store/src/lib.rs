@@ -20,6 +20,7 @@ mod image_locations;
 mod image_names;
 mod image_needs;
 mod image_sources;
+mod lost_scripts;
 mod namespace_contents;
 mod namespaces;
 pub mod observations;

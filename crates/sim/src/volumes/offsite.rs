@@ -134,7 +134,8 @@ impl World {
     pub(crate) fn host_recovery(&self, view: &View, node: NodeId) -> UserRequest {
         let choice = Choice { all: &self.volumes.offsite.stored, id: "", not_after: None };
         let recovery = choice.for_host(ReportedCopies { state: &view.state, observed: &view.observed }, node);
-        let restores = recovery.restores(RestoreCause::LostHost, None, &mut IdSource::new(self.cx.now.0));
+        let restores =
+            recovery.restores(&view.state, RestoreCause::LostHost, None, &mut IdSource::new(self.cx.now.0));
         UserRequest::Plain(Request::Backup(BackupChange::Restore { restores, lost: Some(node) }))
     }
 

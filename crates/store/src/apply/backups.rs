@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyRole, NodeId, PendingRestore,
-    RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy, VolumeKey,
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyRole, FeatureLevel, NodeId,
+    PendingRestore, RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy,
+    VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -79,7 +80,9 @@ impl State {
         let images = self.own_images();
         let is_gone = |subject: &&BackupSubject| match subject {
             BackupSubject::Volume(key) => {
-                self.volumes.get(key).is_none() && self.backups.restore(subject).is_none()
+                let is_awaited = self.backups.of_volume(key).is_some_and(|record| record.was_lost)
+                    && self.mounting_services(key).next().is_some();
+                self.volumes.get(key).is_none() && self.backups.restore(subject).is_none() && !is_awaited
             }
             BackupSubject::Image(digest) => !images.contains(digest),
             BackupSubject::Prune | BackupSubject::State | BackupSubject::Check => false,
@@ -107,6 +110,9 @@ impl State {
                 // Earlier copies on other nodes become unknown ones, which a user can adopt.
                 self.volumes.all.remove(&key);
                 self.backups.records.remove(&subject);
+                if self.level >= FeatureLevel::RECOVERY {
+                    self.backups.record_mut(subject).was_lost = true;
+                }
             }
         }
         for (subject, restore) in restores {
@@ -130,7 +136,12 @@ impl State {
         }
         let Some((reason, wall)) = failure else {
             let changes = self.restore_volumes(copies, node, at)?;
-            ids.keys().for_each(|subject| self.backups.record_mut(subject.clone()).restore = None);
+            for subject in ids.keys() {
+                let Some(restore) = self.backups.record_mut(subject.clone()).restore.take() else { continue };
+                if let Some((key, time)) = subject.volume().zip(restore.data_time) {
+                    self.set_data_time(key, restore.copy_on(node), time, at);
+                }
+            }
             // The last backup of a volume has other data now.
             self.request_backups(ids.into_keys().filter(|subject| subject.volume().is_some()).collect());
             return Ok(changes);

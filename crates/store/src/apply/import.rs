@@ -124,7 +124,9 @@ impl State {
             ..State::default()
         };
         self.value_sets.iter().for_each(|set| last.value_sets.put((**set).clone(), None));
-        let has_backup = |key: &model::VolumeKey| records.contains_key(&BackupSubject::Volume(key.clone()));
+        let has_backup = |key: &model::VolumeKey| {
+            records.get(&BackupSubject::Volume(key.clone())).is_some_and(|record| !record.was_lost)
+        };
         last.volumes.all = self.volumes.all.into_iter().filter(|(key, _)| has_backup(key)).collect();
         let records = records.into_iter().map(|(subject, record)| (subject, Arc::new(record))).collect();
         last.backups = Backups { destination: Some(Arc::new(destination)), records };

@@ -113,6 +113,13 @@ impl State {
         if !keeps_run {
             next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
         }
+        if apply.release.is_some()
+            && !same_template
+            && apply.spec.begins_with_run()
+            && self.lost_script(&service).is_some()
+        {
+            next.rollout.awaited_run = Some(AwaitedRun::Due);
+        }
         next.spec = apply.spec;
         next.advance_generation(revision);
         next.resumes |= resumes;

@@ -103,7 +103,7 @@ impl State {
         Some(copies)
     }
 
-    pub(super) fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
+    pub(crate) fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
         self.volumes.all.get_mut(key).map(Arc::make_mut)
     }
 
@@ -122,6 +122,7 @@ impl State {
             "the volume has changed to another copy meanwhile",
             at,
         );
+        self.pass_data_time(&key, copy.id, at);
         let before = self.volumes.get(&key).map_or(0, |volume| volume.generation.0);
         let generation = match self.level >= FeatureLevel::COPY_REPORTS {
             true => VolumeGeneration(self.version.0.max(before.saturating_add(1))),
@@ -139,6 +140,10 @@ impl State {
                 created_at: at,
             };
             self.volumes.all.insert(key.clone(), Arc::new(volume));
+            if self.backups.of_volume(&key).is_some_and(|record| record.was_lost) {
+                self.backups.record_mut(BackupSubject::Volume(key.clone())).was_lost = false;
+                self.set_data_time(&key, copy.id, Timestamp(0), at);
+            }
             return self.update_written(&key);
         };
         volume.generation = generation;
@@ -198,8 +203,13 @@ impl State {
         at: Timestamp,
     ) -> Changes {
         let mut changes = self.drop_transfers_of(&key, "another copy was adopted", at);
+        let expiry = self.volumes.expiry_of(copy.id);
         self.forget_unwanted(&[copy.id]);
         self.set_current(key.clone(), copy, at);
+        if let Some(expiry) = expiry {
+            let deleted_at = Timestamp(expiry.0.saturating_sub(Volume::KEPT_FOR.0));
+            self.set_data_time(&key, copy.id, deleted_at, at);
+        }
         if let Some(volume) = self.volume_mut(&key) {
             volume.generation = volume.generation.max(VolumeGeneration(above.0.saturating_add(1)));
         }

@@ -104,7 +104,7 @@ impl Control {
                  `wharf backup cp`, or restore them with --as"
             )));
         }
-        let restores = recovery.restores(RestoreCause::Request, node, ids);
+        let restores = recovery.restores(&view.state, RestoreCause::Request, node, ids);
         Ok(Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost: None }]))
     }
 
@@ -119,7 +119,8 @@ impl Control {
         manager::check_lost(reported(view), node.info.id).map_err(request_error)?;
         let all = self.remote(view, destination(view)?)?.list().await?;
         let recovery = choice(&all, wanted).for_host(reported(view), node.info.id);
-        let (restores, lost) = (recovery.restores(RestoreCause::LostHost, None, ids), Some(node.info.id));
+        let (restores, lost) =
+            (recovery.restores(&view.state, RestoreCause::LostHost, None, ids), Some(node.info.id));
         let mut plan =
             Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost }]);
         plan.server = lost_server(view, &node).cloned();

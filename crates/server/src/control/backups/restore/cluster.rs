@@ -65,7 +65,8 @@ impl Control {
         let recovery = choice(&all, wanted).for_cluster(&lost);
         // The published dashboard would connect to the lost cluster.
         let dashboard = Name::new(DASHBOARD_NAMESPACE).map_err(internal)?;
-        let parts = lost.clone().import_parts(&dashboard, destination.clone(), recovery.records(&all, ids));
+        let parts =
+            lost.clone().import_parts(&dashboard, destination.clone(), recovery.records(&lost, &all, ids));
         let changes = parts.into_iter().map(|part| BackupChange::Import { part: Box::new(part) });
         let mut plan = Plan::new(&recovery, &lost, &all, changes.collect());
         let state = Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) };
