@@ -24,7 +24,7 @@ pub mod tags;
 pub use catalog::Catalog;
 pub use orders::volume_orders;
 pub use planner::{Planner, Task, Work};
-pub use recovery::{Choice, Recovery};
+pub use recovery::{Choice, Recovery, lost_names};
 pub use removals::removals;
 pub use retention::expired;
 pub use schedule::{Now, due_at, is_overdue};

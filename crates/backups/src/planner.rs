@@ -227,11 +227,7 @@ impl Planner {
                 return self.add(state, vec![subject], Err(reason), Work::Save(backup), now);
             }
         } else {
-            let used = state
-                .services()
-                .flat_map(|service| state.templates_in_use(service))
-                .flat_map(|it| it.images());
-            backup.needs = used.filter(|it| !it.from_registry).filter_map(|it| it.digest.clone()).collect();
+            backup.needs = state.used_images().filter_map(|image| image.digest.clone()).collect();
         }
         let work = match subject {
             BackupSubject::Prune => Work::Prune,

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    BackupRecord, BackupSubject, FeatureLevel, IdSource, NodeId, PendingRestore, RestoreCause, StoredBackup,
-    Timestamp, Version, Volume, VolumeKey,
+    BackupRecord, BackupSubject, Digest, FeatureLevel, IdSource, ImageRef, NodeId, PendingRestore,
+    RestoreCause, StoredBackup, Timestamp, Version, Volume, VolumeKey,
 };
-use store::{ReportedCopies, State};
+use store::{PushedImageLookup, ReportedCopies, State};
 
 /// The backups that a user accepts.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ impl<'a> Choice<'a> {
             let backup = self.of(&subject).find(|it| it.subjects[&subject] == volume.created_at.0);
             (subject, backup)
         };
-        let images = state.own_images().into_iter().map(|image| {
+        let images = state.backed_up_images().into_iter().map(|image| {
             let subject = BackupSubject::Image(image.clone());
             let backup = Choice { id: "", not_after: None, ..self }.of(&subject).next();
             (subject, backup)
@@ -77,6 +77,22 @@ impl<'a> Choice<'a> {
 }
 
 impl Recovery<'_> {
+    /// Returns `false` for the images of earlier revisions and of registries. Their restores are tried only once.
+    pub fn is_essential(state: &State, subject: &BackupSubject) -> bool {
+        let BackupSubject::Image(digest) = subject else { return true };
+        state.used_images().any(|image| !image.from_registry && image.digest.as_ref() == Some(digest))
+    }
+
+    /// Returns the names of the images that only their registries have.
+    pub fn needs_registry<'s>(&self, state: &'s State) -> BTreeSet<&'s str> {
+        let has_backup =
+            |digest| self.0.get(&BackupSubject::Image(digest)).is_some_and(|(_, backup)| backup.is_some());
+        let missing = state
+            .used_images()
+            .filter(|image| image.from_registry && !image.digest.clone().is_some_and(has_backup));
+        missing.map(|image| image.reference.as_str()).collect()
+    }
+
     pub fn restores(
         &self,
         state: &State,
@@ -89,6 +105,7 @@ impl Recovery<'_> {
         let restores = self.0.iter().filter_map(|(subject, (source, backup))| {
             let backup = (*backup)?;
             let data_time = Some(data_time(subject, backup)).filter(|_| is_stored);
+            let cause = if Recovery::is_essential(state, subject) { cause } else { RestoreCause::Request };
             let restore = PendingRestore {
                 id: ids.next_u64(),
                 backup: backup.id.clone(),
@@ -210,4 +227,31 @@ fn data_time(target: &BackupSubject, backup: &StoredBackup) -> Timestamp {
         true => backup.details.data_time.unwrap_or(backup.at),
         false => Timestamp(0),
     }
+}
+
+/// Returns the names under which services use a loaded image, unless a node has another image of that name.
+pub fn lost_names(ReportedCopies { state, observed }: ReportedCopies<'_>, image: &Digest) -> Vec<String> {
+    let mut revisions = Vec::from_iter(state.services().filter_map(|service| {
+        Some((&service.key.namespace, state.revision(&service.key, service.revision)?))
+    }));
+    // The last deploy decides what a name means.
+    revisions.sort_by_key(|(_, revision)| revision.created_at);
+    let mut names = BTreeMap::new();
+    for (namespace, revision) in revisions {
+        let is_loaded = |used: &&ImageRef| {
+            !used.from_registry
+                && state.pushed_image_for(namespace, &used.reference) == PushedImageLookup::Elsewhere
+        };
+        names.extend(
+            revision
+                .template
+                .images()
+                .filter(is_loaded)
+                .map(|used| (reference::normal_name(&used.reference), used.digest.as_ref())),
+        );
+    }
+    names.retain(|name, digest| {
+        *digest == Some(image) && observed.image_locations().of(name).all(|(other, _)| other == image)
+    });
+    names.into_keys().collect()
 }

@@ -1,11 +1,19 @@
 //! Chooses the node that gets restored data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{BackupSubject, Mode, NodeId, PendingRestore, Unplaceable, VolumeKey};
 use store::{ReportedCopies, VolumeGroup};
 
 use crate::{Planner, Task};
+
+/// The order of restores. The scheduler accepts a node for volumes only if it can get the images of their users.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    UsedImages,
+    Volumes,
+    EarlierImages,
+}
 
 /// Returns the node for the restores of a group or of an image, or the reason against all. `None` if it is too early to tell.
 pub(crate) fn choose(
@@ -17,10 +25,17 @@ pub(crate) fn choose(
     let ReportedCopies { state, observed } = cluster;
     let is_up = |node: &NodeId| state.node(*node).is_some_and(|node| node.down_since.is_none());
     let is_unknown = |node: NodeId| is_up(&node) && !observed.is_ready(node);
-    // The scheduler accepts a node only if it can get the images.
-    let awaits_image =
-        || state.backups().restores().any(|(it, restore)| it.volume().is_none() && restore.failure.is_none());
-    if state.nodes().any(|node| is_unknown(node.info.id)) || !group.volumes.is_empty() && awaits_image() {
+    let used: BTreeSet<_> = state.used_images().filter_map(|image| image.digest.as_ref()).collect();
+    let turn = |subject: &BackupSubject| match subject {
+        BackupSubject::Image(image) if used.contains(image) => Turn::UsedImages,
+        BackupSubject::Image(_) => Turn::EarlierImages,
+        _ => Turn::Volumes,
+    };
+    let own_turn = restores.keys().map(turn).min();
+    let mut first_attempts = state.backups().restores().filter(|(_, restore)| restore.failure.is_none());
+    if state.nodes().any(|node| is_unknown(node.info.id))
+        || first_attempts.any(|(other, _)| Some(turn(other)) < own_turn)
+    {
         return None;
     }
     let place = |key: &VolumeKey| Some(state.volumes().next_copy(key)?.node).filter(is_up);

@@ -26,7 +26,7 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
     for backup in all {
         backup.subjects.iter().for_each(|subject| histories.entry(subject).or_default().push(backup));
     }
-    let (mut kept, mut images) = (state.backups().in_use(), state.own_images());
+    let (mut kept, mut images) = (state.backups().in_use(), state.backed_up_images());
     images.extend(foreign.iter().flat_map(|backup| &backup.needs));
     let states = Vec::from_iter(all.iter().filter(|it| it.subjects.contains_key(&BackupSubject::State)));
     let state_of = |backup: &StoredBackup| {

@@ -187,6 +187,20 @@ impl Store {
         })
     }
 
+    /// Gives an image the tagged ones of these names, unless other images have them.
+    pub fn add_names(&self, digest: &Digest, names: &[String]) -> Result<(), Error> {
+        let mut state = self.inner.state();
+        let mut index = state.index.clone();
+        let image =
+            state.index.by_digest(digest).and_then(|image| Some((image.clone(), index.get(image)?.clone())));
+        let Some((image, mut listed)) = image else { return Ok(()) };
+        let tagged = names.iter().filter_map(|name| name.parse::<TaggedName>().ok());
+        listed.names.extend(tagged.filter(|name| index.by_name(name).is_none()));
+        index.put(image, listed);
+        self.inner.write_index(&mut state, index)?;
+        Ok(())
+    }
+
     /// Removes a name; with a digest, removes all names of that image in the given repository. Returns `false` if there
     /// was none.
     ///

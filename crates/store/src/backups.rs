@@ -7,8 +7,9 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    BackupDestination, BackupRecord, BackupSubject, Digest, FeatureLevel, NodeId, PendingRestore, Replica,
-    RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
+    BackupDestination, BackupRecord, BackupSubject, Digest, FeatureLevel, ImageRef, NodeId, PendingRestore,
+    Replica, ReplicaTemplate, RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version,
+    VolumeKey,
 };
 
 use crate::{State, image_needs::revision_images};
@@ -179,10 +180,24 @@ impl State {
             .collect()
     }
 
+    /// Iterates over the images without which the services cannot run.
+    pub fn used_images(&self) -> impl Iterator<Item = &ImageRef> {
+        self.services().flat_map(|service| self.templates_in_use(service)).flat_map(ReplicaTemplate::images)
+    }
+
+    /// Returns the own images and those in use. A registry may delete an image once its tag has moved.
+    pub fn backed_up_images(&self) -> BTreeSet<&Digest> {
+        let mut images = self.own_images();
+        if self.level >= FeatureLevel::RECOVERY {
+            images.extend(self.used_images().filter_map(|image| image.digest.as_ref()));
+        }
+        images
+    }
+
     /// Iterates over everything that is backed up.
     pub fn backup_subjects(&self) -> impl Iterator<Item = BackupSubject> {
         let volumes = self.volumes.iter().map(|volume| &volume.key).filter(|key| self.is_backed_up(key));
-        let images = self.own_images().into_iter().cloned().map(BackupSubject::Image);
+        let images = self.backed_up_images().into_iter().cloned().map(BackupSubject::Image);
         [BackupSubject::State].into_iter().chain(volumes.cloned().map(BackupSubject::Volume)).chain(images)
     }
 

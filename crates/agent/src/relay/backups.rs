@@ -112,8 +112,9 @@ impl Job {
             BackupSubject::Volume(key) => self.restore_volume(&key, folder),
             BackupSubject::Image(digest) => {
                 let content = self.host.create_temporary_copy()?;
-                self.fetch(folder, content.path())?;
+                self.fetch(folder.clone(), content.path())?;
                 self.host.images.import_folder(&digest, content.path())?;
+                self.host.images.add_names(&digest, &folder.names)?;
                 events.send(LoopEvent::ImagesChanged).map_err(|_| StreamError::Closed)
             }
             other => Err(StreamError::Failed(format!("{other} cannot be restored on a node"))),

@@ -77,7 +77,7 @@ impl State {
     }
 
     fn forget_gone_subjects(&mut self) {
-        let images = self.own_images();
+        let images = self.backed_up_images();
         let is_gone = |subject: &&BackupSubject| match subject {
             BackupSubject::Volume(key) => {
                 let is_awaited = self.backups.of_volume(key).is_some_and(|record| record.was_lost)

@@ -36,7 +36,8 @@ struct Plan {
 
 impl Plan {
     fn new(recovery: &Recovery<'_>, state: &State, all: &[StoredBackup], changes: Vec<BackupChange>) -> Plan {
-        let items = recovery.0.iter().map(|(subject, (_, backup))| Item {
+        let essential = recovery.0.iter().filter(|(subject, _)| Recovery::is_essential(state, subject));
+        let items = essential.map(|(subject, (_, backup))| Item {
             subject: subject.to_string(),
             backup: backup.map(Into::into),
         });

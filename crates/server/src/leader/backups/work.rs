@@ -13,7 +13,7 @@ use proto::v1::{
     exec_output::{Output, exited::How},
     relay_frame::Frame,
 };
-use store::{BackupChange, State};
+use store::{BackupChange, ReportedCopies, State};
 use tokio::time::timeout;
 use tonic::Status;
 use trust::seal::{KeyFile, Lock};
@@ -40,11 +40,17 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             job::Work::Save(save(task, backup))
         }
         Work::Restore(restores) => {
+            let view = leader.event_loop.local_view();
+            let cluster = ReportedCopies { state: &view.state, observed: &view.observed };
             let folders = restores.iter().map(|(subject, restore)| Folder {
                 subject: subject.to_string(),
                 copy: restore.copy_on(node).0,
                 backup: restore.backup.clone(),
                 source: restore.source.to_string(),
+                names: match subject {
+                    BackupSubject::Image(image) => backups::lost_names(cluster, image),
+                    _ => Vec::new(),
+                },
                 ..Folder::default()
             });
             job::Work::Restore(Folders { folders: folders.collect() })

@@ -71,6 +71,10 @@ impl Control {
         let mut plan = Plan::new(&recovery, &lost, &all, changes.collect());
         let state = Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) };
         plan.answer.items.insert(0, state);
+        let pulled = recovery.needs_registry(&lost).into_iter();
+        plan.answer.notes.extend(pulled.map(|name| {
+            format!("image {name} has no backup, so its registry must still have the deployed version")
+        }));
         let services = lost.services().map(|service| &service.key).filter(|key| key.namespace != dashboard);
         plan.answer
             .notes
