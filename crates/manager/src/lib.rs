@@ -30,6 +30,7 @@ mod images;
 mod instructions;
 pub mod limits;
 mod namespaces;
+mod recovery_order;
 mod releases;
 mod requests;
 mod routes;

@@ -14,6 +14,7 @@ use store::{Changes, Command, State};
 use crate::{
     Codec, Manager,
     proposals::Origin,
+    recovery_order,
     volumes::{explain_sharing_conflict, holds_attempts, slot_conflict},
 };
 
@@ -24,7 +25,7 @@ pub(crate) struct Placement {
     in_flight: bool,
     /// Whether a replica may have become placeable.
     is_dirty: bool,
-    /// Whether placements could not be proposed, so that the next tick tries again.
+    /// Whether placements could not be proposed or wait for reports, so that the next tick tries again.
     retry_at_tick: bool,
     /// Replicas that need a node and have none.
     unplaced: BTreeSet<ReplicaId>,
@@ -175,6 +176,11 @@ impl<C: Codec> Manager<C> {
             };
             if let Some(reason) = slot_conflict(self.reported_copies(), replica) {
                 decisions.push(Decision::Unplaceable { replica: replica.id, reason });
+            } else if let Some(awaited) = recovery_order::awaited(self.reported_copies(), replica, now) {
+                let reason =
+                    Unplaceable { volume_conflict: Some(awaited), not_ready: 1, ..Unplaceable::default() };
+                decisions.push(Decision::Unplaceable { replica: replica.id, reason });
+                self.leader.placement.retry_at_tick = true;
             } else if let Some((other, held)) = sharing_conflict() {
                 let reason = explain_sharing_conflict(replica, other, &held);
                 decisions.push(Decision::Unplaceable { replica: replica.id, reason });

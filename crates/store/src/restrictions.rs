@@ -69,6 +69,11 @@ impl State {
         })
     }
 
+    /// Whether a service does not run in a drill, because it could reach the outside.
+    pub fn could_leave_drill(&self, service: &model::Service) -> bool {
+        self.target_template(service).and_then(way_out).is_some()
+    }
+
     /// Explains why a node can never run a revision, and what to do. The text continues "the node is".
     pub fn host_obstacle(
         &self,

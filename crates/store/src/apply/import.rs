@@ -202,6 +202,11 @@ impl State {
         self.receivers.extend(part.receivers.clone());
         self.routing = part.routing.clone();
         self.backups = part.backups.clone();
+        if let Some(destination) = &mut self.backups.destination
+            && self.level >= model::FeatureLevel::RECOVERY
+        {
+            Arc::make_mut(destination).recovered_at = Some(at);
+        }
         Ok(Changes { services: self.services.keys().cloned().collect(), ..Changes::default() })
     }
 }
