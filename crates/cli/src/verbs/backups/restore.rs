@@ -50,12 +50,9 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
     wait::for_restores(client, restored.map(|item| item.subject.clone()).collect()).await?;
     match scope {
         Scope::Volumes(_) => Ok(Code::Done),
-        // Some replicas never run in a drill.
-        Scope::Cluster(cluster) if cluster.is_drill => {
-            eprint("The services start now; `wharf status` shows those that cannot.\n");
-            Ok(Code::Done)
+        Scope::Cluster(cluster) if cluster.is_drill || cluster.is_copy => {
+            wait_for_services(client, |service| !plan.idle_services.contains(&service.key.to_string())).await
         }
-        Scope::Cluster(cluster) if cluster.is_copy => wait_for_services(client, |_| true).await,
         Scope::Cluster(_) => {
             eprint(
                 "Point your DNS records to the new hosts, and give users and CI new access: the tokens and the \
@@ -118,5 +115,9 @@ fn text(plan: &v1::RestoreBackupsResponse) -> String {
         }
         (name, None) => format!("{name} has NO BACKUP, and begins again without data"),
     });
-    client::text::lines(items.chain(plan.notes.iter().map(|note| one_line(note))))
+    let idle = plan
+        .idle_services
+        .iter()
+        .map(|key| format!("{key} is not tested, because it could reach the outside"));
+    client::text::lines(items.chain(idle).chain(plan.notes.iter().map(|note| one_line(note))))
 }

@@ -75,6 +75,8 @@ impl Control {
         plan.answer.notes.extend(pulled.map(|name| {
             format!("image {name} has no backup, so its registry must still have the deployed version")
         }));
+        let idle = lost.services().filter(|service| destination.is_drill && lost.could_leave_drill(service));
+        plan.answer.idle_services = idle.map(|service| service.key.to_string()).collect();
         let services = lost.services().map(|service| &service.key).filter(|key| key.namespace != dashboard);
         plan.answer
             .notes
