@@ -146,6 +146,12 @@ impl State {
             self.request_backups(ids.into_keys().filter(|subject| subject.volume().is_some()).collect());
             return Ok(changes);
         };
+        // The cause may be damage, which other backups can share.
+        let is_first =
+            |subject| self.backups.restore(subject).is_some_and(|restore| restore.failure.is_none());
+        if self.level >= FeatureLevel::RECOVERY && ids.keys().any(is_first) {
+            self.request_backups(vec![BackupSubject::Check]);
+        }
         for subject in ids.into_keys() {
             if let Some(restore) = &mut self.backups.record_mut(subject).restore {
                 restore.failure = Some(next_failure(&restore.failure, reason.clone(), wall));

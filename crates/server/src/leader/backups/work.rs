@@ -57,7 +57,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
         }
         // The day of the last success chooses the part, so a damaged part is read until it is repaired.
         Work::Check => {
-            remote.owned_catalog().await?;
+            compare_records(leader, task, &remote.owned_catalog().await?).await?;
             let last = backups.record(&BackupSubject::Check).and_then(|check| check.done_at);
             job::Work::Check(last.map_or(0, |at| (at.0 / DAY_MS) as u32))
         }
@@ -82,6 +82,25 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
         }
     }
     Ok(results(task, &Remote::follow(relay, show).await?))
+}
+
+/// Fails if the destination lacks the last backup of any subject. Such a subject counts as failed, and is stored again.
+async fn compare_records(leader: &Leader, task: &Task, catalog: &Catalog) -> Result<(), Status> {
+    let is_missing = |subject: &BackupSubject| {
+        let last = task.state.backups().record(subject).and_then(|record| record.last.as_ref());
+        last.is_some_and(|last| catalog.all().iter().all(|stored| stored.id != last.id))
+    };
+    let missing: Vec<_> = task.state.backup_subjects().filter(is_missing).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let names = model::listing::first_few(missing.iter().map(BackupSubject::label), 10);
+    let reason = "its last backup has vanished from the destination".to_owned();
+    super::record(leader, task.record(missing, Err(reason), clock::wall())).await?;
+    Err(Status::failed_precondition(format!(
+        "the last backups of {names} have vanished from the destination, and are made again; look for a lifecycle \
+         rule or a program that deletes objects there"
+    )))
 }
 
 fn save(task: &Task, backup: &StoredBackup) -> job::Save {
