@@ -9,7 +9,10 @@ use model::{Name, Timestamp};
 use proto::v1::{self, get_backups_response::Item};
 use serde::Serialize;
 
-use super::{label, wait::describe};
+use super::{
+    label,
+    wait::{changed_files, describe},
+};
 use crate::{
     args::ListOptions,
     exit::Failure,
@@ -58,7 +61,7 @@ pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> 
         let state = match Vec::from_iter(activities).join("; ") {
             text if !text.is_empty() => text,
             _ if item.is_excluded => "excluded".to_owned(),
-            _ => item.last_at_unix_ms.map_or("no backup", |_| "ok").to_owned(),
+            _ => item.last_at_unix_ms.map_or("no backup", |_| "ok").to_owned() + &changed_files(item),
         };
         let [last_at, next_at] =
             [item.last_at_unix_ms, item.next_at_unix_ms].map(|at| at.map(Timestamp).map(Time));

@@ -1,6 +1,7 @@
 //! Follows backups and restores, which the cluster makes by itself.
 
 use client::{Client, display::size, text::one_line, volumes::POLL_INTERVAL};
+use model::BackupSubject;
 use proto::v1::get_backups_response::{Activity, Item};
 
 use super::{label, status};
@@ -9,11 +10,13 @@ use crate::{
     output::progress::{Progress, Step},
 };
 
+const DONE: &str = "done";
+
 pub(super) async fn for_backups(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
     // While a request is pending, the failure is that of an earlier attempt.
     let activity =
         |item: Item| item.backup.map(|it| Activity { failure: it.failure.filter(|_| !it.is_pending), ..it });
-    follow(client, subjects, "done", activity).await
+    follow(client, subjects, DONE, activity).await
 }
 
 pub(super) async fn for_restores(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
@@ -32,6 +35,13 @@ async fn follow(
         let answer = status(client, None).await?;
         for subject in std::mem::take(&mut open) {
             let item = answer.items.iter().find(|item| item.subject == subject && answer.location.is_some());
+            if item.is_none()
+                && answer.location.is_some()
+                && matches!(subject.parse(), Ok(BackupSubject::Image(_)))
+            {
+                progress.end(&label(&subject), true, "no longer needed");
+                continue;
+            }
             let gone = Activity { failure: Some("it was given up".to_owned()), ..Activity::default() };
             let (name, now) =
                 (label(&subject), item.map_or(gone, |item| activity(item.clone()).unwrap_or_default()));
@@ -42,7 +52,8 @@ async fn follow(
                 progress.show(&name, &Step { headline: describe(&now), detail: None });
                 open.push(subject);
             } else {
-                progress.end(&name, true, success);
+                let changed = item.filter(|_| success == DONE).map(changed_files).unwrap_or_default();
+                progress.end(&name, true, &format!("{success}{changed}"));
             }
         }
         progress.tick();
@@ -51,6 +62,14 @@ async fn follow(
         Ok(())
     } else {
         Err(Failure::new(failures.join("\n")).help("`wharf backup status` shows later attempts"))
+    }
+}
+
+/// Continues the word for a stored backup with the files that may be inconsistent in it, if there are any.
+pub(super) fn changed_files(item: &Item) -> String {
+    match item.changed.is_empty() {
+        true => String::new(),
+        false => format!(", but another program wrote to {} meanwhile", one_line(&item.changed.join(", "))),
     }
 }
 

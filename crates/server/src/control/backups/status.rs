@@ -41,7 +41,11 @@ impl Control {
             all.iter().filter(|backup| backup.subjects.keys().all(is_meant)).map(Into::into).collect()
         };
         let volumes = state.volumes().iter().map(|it| BackupSubject::Volume(it.key.clone()));
-        let recorded = backups.records().map(|(subject, _)| subject.clone());
+        // The record of an image outlasts its last service for a moment.
+        let recorded = backups
+            .records()
+            .map(|(subject, _)| subject.clone())
+            .filter(|subject| !matches!(subject, BackupSubject::Image(_)));
         let subjects: BTreeSet<_> =
             state.backup_subjects().chain(volumes).chain(recorded).filter(is_meant).collect();
         Ok(v1::GetBackupsResponse {
@@ -89,6 +93,7 @@ impl Control {
         });
         let last_at =
             if subject.volume().is_some() { record.last.as_ref().map(|it| it.at) } else { record.done_at };
+        let changed = record.last.iter().flat_map(|last| &last.details.changed);
         Item {
             subject: subject.to_string(),
             last_at_unix_ms: last_at.map(|at| at.0),
@@ -98,7 +103,9 @@ impl Control {
             is_excluded,
             backup: Some(backup).filter(|it| is_due && *it != Activity::default()),
             restore: restore.or(switch),
-            changed: Vec::new(),
+            changed: changed
+                .filter_map(|path| Some(path.strip_prefix(&format!("{subject}/"))?.to_owned()))
+                .collect(),
         }
     }
 }
