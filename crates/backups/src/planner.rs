@@ -208,6 +208,7 @@ impl Planner {
         let subjects =
             volumes.iter().map(|it| (BackupSubject::Volume(it.key.clone()), it.created_at.0)).collect();
         let mut backup = StoredBackup { keep, ..self.new_backup(state, subjects, now) };
+        backup.details.is_of_preview = state.preview(&key.namespace).is_some();
         backup.details.data_time = volumes.iter().map(|volume| state.data_time(volume, now.cluster)).min();
         self.add(state, backup.subjects.keys().cloned().collect(), node, Work::Save(backup), now);
     }

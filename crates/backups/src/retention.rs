@@ -5,16 +5,19 @@
 //! - A backup keeps at least the retention with which it was made, and a period keeps its *first* backup. So a user who
 //!   may deploy cannot remove backups by lowering the numbers, or by making many new ones.
 //! - A volume that is created again has a history of its own.
+//! - The only exception is a closed preview, whose backups end a week after its last one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BackupSubject, StoredBackup};
+use model::{BackupSubject, Millis, StoredBackup};
 use store::State;
 
 use crate::schedule::{DAY, HOUR};
 
 /// The lengths of the periods of [`model::Retention::counts`], after `last`.
 const PERIODS_MS: [u64; 4] = [HOUR.0, DAY.0, 7 * DAY.0, 30 * DAY.0];
+
+const PREVIEWS_KEPT_FOR: Millis = Millis(7 * DAY.0);
 
 /// Returns the ids of the backups to remove. `all` has the oldest first. The `foreign` backups stay, with their images.
 pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) -> Vec<String> {
@@ -33,8 +36,13 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
         states[..states.partition_point(|it| it.sequence <= backup.sequence)].last().copied()
     };
     // The order of subjects has states and volumes before images.
-    for ((subject, _), history) in histories {
+    for ((subject, origin), history) in histories {
+        let exists = |key| state.volumes().get(key).is_some_and(|volume| volume.created_at.0 == *origin);
+        let is_old_preview = history.last().zip(all.last()).is_some_and(|(last, newest)| {
+            last.details.is_of_preview && newest.at.since(last.at) > PREVIEWS_KEPT_FOR
+        });
         let staying = match subject {
+            BackupSubject::Volume(key) if is_old_preview && !exists(key) => Vec::new(),
             BackupSubject::Image(image) => {
                 Vec::from_iter(history.last().copied().filter(|_| images.contains(image)))
             }
@@ -103,6 +111,16 @@ mod tests {
         let mut all = history([(0, Retention::default()); 4]);
         all[2..].iter_mut().flat_map(|it| it.subjects.values_mut()).for_each(|origin| *origin = 2);
         assert_eq!(kept(&all), [1, 3]);
+    }
+
+    #[test]
+    fn a_deleted_volume_expires_only_if_it_was_in_a_preview() {
+        for (is_of_preview, days, expected) in [(true, 7, 2), (true, 8, 1), (false, 800, 2)] {
+            let mut all = history([0, days * 24].map(|hour| (hour, Retention::USUAL)));
+            all[0].details.is_of_preview = is_of_preview;
+            all[1].subjects = [(BackupSubject::State, 1)].into();
+            assert_eq!(kept(&all).len(), expected, "{is_of_preview} after {days} days");
+        }
     }
 
     #[test]
