@@ -26,9 +26,22 @@ pub fn due_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Timest
     match state.backups().record(subject) {
         Some(BackupRecord { requested: Some(_), .. }) => Some(Timestamp(0)),
         Some(BackupRecord { failure: Some(failure), .. }) => {
-            // A check reads much, and finds the same damage again.
-            let first = if *subject == BackupSubject::Check { 600 } else { 10 };
-            let retry = retry_at(failure, Backoff::from_secs(first, first * 144), now.wall);
+            let retry = match subject {
+                // A check reads much, and finds the same damage again.
+                BackupSubject::Check => retry_at(failure, Backoff::from_secs(600, 86_400), now.wall),
+                // Each attempt can freeze a database, so the pauses grow eightfold.
+                BackupSubject::Volume(_) => {
+                    let count = failure.count.saturating_mul(3).saturating_sub(2);
+                    retry_at(
+                        &BackupFailure { count, ..failure.clone() },
+                        Backoff::from_secs(10, 3_600),
+                        now.wall,
+                    )
+                }
+                BackupSubject::State | BackupSubject::Image(_) | BackupSubject::Prune => {
+                    retry_at(failure, Backoff::from_secs(10, 1_440), now.wall)
+                }
+            };
             Some(next_after(state, subject, failure.at).map_or(retry, |next| next.min(retry)))
         }
         Some(_) | None => scheduled_at(state, subject, now),
@@ -72,7 +85,9 @@ fn next_after(state: &State, subject: &BackupSubject, last: Timestamp) -> Option
         BackupSubject::Prune => {
             let has_new =
                 state.backups().records().any(|(_, it)| it.last.as_ref().is_some_and(|it| it.at > last));
-            Some(last + if has_new { HOUR } else { DAY })
+            // The destination may be full.
+            let has_failures = state.backups().records().any(|(_, record)| record.failure.is_some());
+            Some(last + if has_new || has_failures { HOUR } else { DAY })
         }
         BackupSubject::State | BackupSubject::Check => Some(last + DAY),
     }
