@@ -106,8 +106,11 @@ impl Recovery<'_> {
             let backup = (*backup)?;
             let data_time = Some(data_time(subject, backup)).filter(|_| is_stored);
             let cause = if Recovery::is_essential(state, subject) { cause } else { RestoreCause::Request };
+            let id = unfinished(state, subject)
+                .filter(|last| last.backup == backup.id && last.source == *source)
+                .map(|last| last.id);
             let restore = PendingRestore {
-                id: ids.next_u64(),
+                id: id.unwrap_or_else(|| ids.next_u64()),
                 backup: backup.id.clone(),
                 source: source.clone(),
                 node,
@@ -218,6 +221,13 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
         }
         warnings
     }
+}
+
+/// Returns the last restore of a subject if it runs, or if a node keeps what it has fetched.
+fn unfinished<'s>(state: &'s State, subject: &BackupSubject) -> Option<&'s PendingRestore> {
+    let last = state.backups().record(subject)?.restore.as_ref()?;
+    let is_kept = state.volumes().expiring().any(|kept| kept.copy.id == last.copy_on(kept.copy.node));
+    (last.is_active() || is_kept).then_some(last)
 }
 
 /// Returns the time up to which a backup has the work of the scripts around its target. The data of another volume has

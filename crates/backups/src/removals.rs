@@ -22,7 +22,14 @@ fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
         state.volumes().expiring().filter(|kept| kept.until <= now || lacks_space(cluster, kept.copy.node));
     // The copy on a node that is down can have the newest data of a restored volume.
     let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
-    kept.chain(expiring).map(|kept| kept.copy).filter(|copy| !is_down(copy.node)).collect()
+    let is_filled = |copy: &VolumeCopy| {
+        state.volumes().is_incoming(copy.id)
+            || state.backups().restores().any(|(_, restore)| restore.copy_on(copy.node) == copy.id)
+    };
+    kept.chain(expiring)
+        .map(|kept| kept.copy)
+        .filter(|copy| !is_down(copy.node) && !is_filled(copy))
+        .collect()
 }
 
 fn lacks_space(cluster: ReportedCopies<'_>, node: NodeId) -> bool {

@@ -65,6 +65,12 @@ pub(crate) fn choose(
         }
     };
     nodes.retain(|node| unfit(node).is_none());
+    let has_begun = |node: NodeId| {
+        restores.iter().any(|(subject, restore)| {
+            let mut held = subject.volume().into_iter().flat_map(|key| cluster.held(key));
+            held.any(|(copy, _)| copy.id == restore.copy_on(node))
+        })
+    };
     // No replica shows the scheduler where other restored data will be used, so the volumes themselves are spread.
     nodes.sort_by_cached_key(|node| {
         let stored = state.volumes().iter().filter(|it| it.current.node == *node).map(|it| &it.key);
@@ -73,10 +79,11 @@ pub(crate) fn choose(
         let is_sibling = |key: &&VolumeKey| {
             group.volumes.iter().any(|own| (&own.namespace, &own.name) == (&key.namespace, &key.name))
         };
-        (there.iter().any(is_sibling), there.len())
+        (!has_begun(*node), there.iter().any(is_sibling), there.len())
     });
-    // After a failure, the next node tries.
+    // After a failure, the next node tries. A node that has a part of the data gets more attempts.
+    let attempts = if nodes.iter().copied().any(has_begun) { 5 } else { 1 };
     let failures =
         restores.values().filter_map(|it| Some(it.failure.as_ref()?.count as usize)).max().unwrap_or(0);
-    Some(nodes.get(failures % nodes.len().max(1)).copied().ok_or(reason))
+    Some(nodes.get(failures / attempts % nodes.len().max(1)).copied().ok_or(reason))
 }

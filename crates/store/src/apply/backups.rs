@@ -45,7 +45,11 @@ impl State {
                 changes.merge(self.end_restores(ids, node, failure.map(|reason| (reason, wall)), at)?);
             }
             BackupChange::CancelRestores { subjects } => {
-                subjects.iter().for_each(|subject| self.cancel_restore(subject, "it was cancelled", at));
+                for subject in &subjects {
+                    let restore = self.backups.record(subject).and_then(|record| record.restore.clone());
+                    changes.merge(self.discard_fetched(subject, restore));
+                    self.cancel_restore(subject, "it was cancelled", at);
+                }
             }
             BackupChange::Import { part } => changes.merge(self.import(&part, at)?),
         }
@@ -116,7 +120,8 @@ impl State {
             }
         }
         for (subject, restore) in restores {
-            self.backups.record_mut(subject).restore = Some(restore);
+            let before = self.backups.record_mut(subject.clone()).restore.replace(restore.clone());
+            changes.merge(self.discard_fetched(&subject, before.filter(|before| before.id != restore.id)));
         }
         Ok(changes)
     }
@@ -157,8 +162,29 @@ impl State {
                 restore.failure = Some(next_failure(&restore.failure, reason.clone(), wall));
             }
         }
+        if self.level >= FeatureLevel::RECOVERY {
+            // The next attempt continues with them.
+            copies.into_values().for_each(|id| self.let_expire(VolumeCopy { id, node }, at));
+            return Ok(Changes::default());
+        }
         copies.retain(|key, id| self.role_of(key, VolumeCopy { id: *id, node }) != CopyRole::Restoring);
         Ok(self.discard_copies(copies.into_values().map(|id| VolumeCopy { id, node })))
+    }
+
+    /// Has nodes delete what they have fetched for a restore that a user has given up.
+    fn discard_fetched(&mut self, subject: &BackupSubject, restore: Option<PendingRestore>) -> Changes {
+        let Some(restore) =
+            restore.filter(|_| subject.volume().is_some() && self.level >= FeatureLevel::RECOVERY)
+        else {
+            return Changes::default();
+        };
+        let up = self.nodes().filter(|node| node.down_since.is_none()).map(|node| node.info.id);
+        // A restore that a restored state has cancelled may have succeeded.
+        let copies: Vec<_> = up
+            .map(|node| VolumeCopy { id: restore.copy_on(node), node })
+            .filter(|copy| restore.is_active() || self.volumes.expiry_of(copy.id).is_some())
+            .collect();
+        self.discard_unused(&copies)
     }
 
     pub(super) fn cancel_restore(&mut self, subject: &BackupSubject, reason: &str, at: Timestamp) {

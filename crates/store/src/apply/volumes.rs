@@ -276,7 +276,7 @@ impl State {
     }
 
     /// Discards those of the copies that no volume uses at present.
-    fn discard_unused(&mut self, copies: &[VolumeCopy]) -> Changes {
+    pub(super) fn discard_unused(&mut self, copies: &[VolumeCopy]) -> Changes {
         let is_used = |copy: &VolumeCopy| {
             self.volumes.iter().any(|volume| volume.current == *copy) || self.volumes.is_incoming(copy.id)
         };
