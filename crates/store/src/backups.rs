@@ -118,6 +118,12 @@ impl Backups {
         self.record(subject)?.restore.as_ref().filter(|restore| restore.is_active())
     }
 
+    /// Whether the node of a volume may have given up its current copy for a restore.
+    pub fn restores_in_place(&self, key: &VolumeKey) -> bool {
+        self.restore(&BackupSubject::Volume(key.clone()))
+            .is_some_and(|restore| restore.cause == RestoreCause::InPlace)
+    }
+
     /// Iterates over the results of [`Backups::restore`].
     pub fn restores(&self) -> impl Iterator<Item = (&BackupSubject, &PendingRestore)> {
         let all = self.records().filter_map(|(subject, record)| Some((subject, record.restore.as_ref()?)));
@@ -222,7 +228,8 @@ impl State {
         self.backups.restores().find_map(|(subject, restore)| {
             let key = subject
                 .volume()
-                .filter(|key| key.namespace == replica.service.namespace && !self.has_data(key))?;
+                .filter(|key| key.namespace == replica.service.namespace)
+                .filter(|key| !self.has_data(key) || restore.cause == RestoreCause::InPlace)?;
             let holds_namespace = restore.cause == RestoreCause::LostCluster;
             let is_needed = || {
                 let uses = self.volume_uses(replica);

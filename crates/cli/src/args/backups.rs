@@ -91,6 +91,11 @@ pub enum BackupVerb {
         /// Name of the node for the data. By default, the present one
         #[arg(long, add = completion::nodes())]
         node: Option<String>,
+        /// Delete the present data first, if the disk has no room for both. Its services must be scaled to 0
+        #[arg(long, conflicts_with = "node")]
+        in_place: bool,
+        #[command(flatten)]
+        consent: crate::args::Consent,
         /// Only show which backups would be restored
         #[arg(long)]
         dry_run: bool,

@@ -70,16 +70,23 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
                 Failure::new("--as belongs to one volume").help("restore each volume with the same --at")
             );
         }
-        BackupVerb::Restore { names, at, target, node, dry_run } => {
+        BackupVerb::Restore { names, at, target, node, in_place, consent, dry_run } => {
             if target.is_none() {
                 warn_of_unused(client, global, &names).await?;
             }
             let sources = subjects(client, global, &names).await?;
             let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
+            if in_place && !dry_run {
+                super::confirm::confirm_deletion(
+                    consent,
+                    "volume",
+                    targets.iter().map(|target| label(target)),
+                )?;
+            }
             let scope = Scope::Volumes(Volumes {
                 sources: targets.into_iter().zip(sources).collect(),
                 node,
-                in_place: false,
+                in_place,
             });
             return restore::run(client, scope, Recovery { at, dry_run, yes: true }).await;
         }
@@ -116,6 +123,7 @@ fn newer_option(verb: &BackupVerb) -> Option<&'static str> {
         BackupVerb::Setup { take_over: true, .. } => Some("--take-over"),
         BackupVerb::RecoverCluster { copy: true, .. } => Some("--copy"),
         BackupVerb::RecoverCluster { cluster: Some(_), .. } => Some("--cluster"),
+        BackupVerb::Restore { in_place: true, .. } => Some("--in-place"),
         _ => None,
     }
 }

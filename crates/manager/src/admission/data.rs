@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{BackupSubject, Name, Node, NodeId, VolumeKey};
+use model::{BackupSubject, FeatureLevel, Name, Node, NodeId, RestoreCause, VolumeKey};
 use store::{BackupChange, Rejected, ReportedCopies, State, sole_copies};
 
 use crate::{RequestError, VolumeError};
@@ -31,6 +31,12 @@ pub(super) fn check_backup_change(
     let state = copies.state;
     match change {
         BackupChange::Restore { lost: Some(node), .. } => check_lost(copies, *node),
+        BackupChange::Restore { restores, lost: None } => {
+            let in_place = restores.iter().filter(|(_, restore)| restore.cause == RestoreCause::InPlace);
+            in_place
+                .filter_map(|(subject, _)| subject.volume())
+                .try_for_each(|key| check_in_place(copies, key))
+        }
         BackupChange::Restored { ids, node, failure: None, .. } => {
             state.node(*node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(*node)]))?;
             ids.keys().filter_map(BackupSubject::volume).try_for_each(|key| check_no_run(copies, key))
@@ -61,6 +67,33 @@ pub fn check_lost(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), Reques
     Err(RequestError::NodeInUse(format!(
         "node {name} is not down yet; if it works, `wharf volume move` takes its present data to other nodes"
     )))
+}
+
+/// Refuses to give up the data of a volume that is in use, or that its node cannot replace.
+fn check_in_place(
+    ReportedCopies { state, observed }: ReportedCopies<'_>,
+    key: &VolumeKey,
+) -> Result<(), RequestError> {
+    let refuse =
+        |reason: &str| Err(RequestError::VolumeInUse(format!("{key} cannot be restored in place: {reason}")));
+    let Some(current) = state.volumes().get(key).map(|volume| volume.current) else { return Ok(()) };
+    let mut there = state.replicas_on(current.node);
+    if current.id.is_host_folder() {
+        refuse(
+            "it is a folder of its host, which wharf never deletes; `wharf backup cp` overwrites its files",
+        )
+    } else if observed.node(current.node).is_none_or(|report| report.level < FeatureLevel::RECOVERY) {
+        refuse("its node is lost, or has an older agent; omit --in-place")
+    } else if state.volumes().transfer_of(key).is_some_and(|transfer| !transfer.has_failed()) {
+        refuse(&format!("it is being copied; wait, or run `wharf volume cancel {key}`"))
+    } else if let Some(user) = there.find(|replica| replica.volumes.get(&key.name) == Some(&current.id)) {
+        refuse(&format!(
+            "{0} uses it; run `wharf scale {0} 0 --wait` or `wharf down` first, and deploy afterwards",
+            user.service
+        ))
+    } else {
+        Ok(())
+    }
 }
 
 fn check_no_run(copies: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), RequestError> {

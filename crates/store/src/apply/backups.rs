@@ -140,7 +140,14 @@ impl State {
             copies.extend(subject.volume().map(|key| (key.clone(), restore.copy_on(node))));
         }
         let Some((reason, wall)) = failure else {
-            let changes = self.restore_volumes(copies, node, at)?;
+            let (in_place, beside): (BTreeMap<_, _>, _) =
+                copies.into_iter().partition(|(key, _)| self.backups.restores_in_place(key));
+            let mut changes = self.restore_volumes(beside, node, at)?;
+            for (key, id) in in_place {
+                let given_up = self.volumes.get(&key).map(|volume| volume.current);
+                changes.merge(self.use_restored(&key, VolumeCopy { id, node }, at));
+                changes.merge(self.discard_unused(given_up.as_slice()));
+            }
             for subject in ids.keys() {
                 let Some(restore) = self.backups.record_mut(subject.clone()).restore.take() else { continue };
                 if let Some((key, time)) = subject.volume().zip(restore.data_time) {

@@ -186,12 +186,18 @@ impl State {
                 self.start_transfer(Transfer { key, purpose, to: node, copies, phase, started_at: at }, at)?;
         }
         for (key, id) in idle {
-            changes.merge(self.drop_transfers_of(&key, "a backup was restored", at));
-            self.set_current(key.clone(), VolumeCopy { id, node }, at);
-            changes.services.extend(self.slot_users(&key).cloned());
-            changes.nodes.extend(self.nodes_of(&key));
+            changes.merge(self.use_restored(&key, VolumeCopy { id, node }, at));
         }
         Ok(changes)
+    }
+
+    /// Changes a volume without writers to restored data.
+    pub(super) fn use_restored(&mut self, key: &VolumeKey, copy: VolumeCopy, at: Timestamp) -> Changes {
+        let mut changes = self.drop_transfers_of(key, "a backup was restored", at);
+        self.set_current(key.clone(), copy, at);
+        changes.services.extend(self.slot_users(key).cloned());
+        changes.nodes.extend(self.nodes_of(key));
+        changes
     }
 
     /// Changes to an existing copy at once. The planner then replaces a replica that runs with another one.

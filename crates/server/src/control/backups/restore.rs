@@ -105,7 +105,12 @@ impl Control {
                  `wharf backup cp`, or restore them with --as"
             )));
         }
-        let restores = recovery.restores(&view.state, RestoreCause::Request, node, ids);
+        let cause = match (volumes.in_place, node) {
+            (false, _) => RestoreCause::Request,
+            (true, None) => RestoreCause::InPlace,
+            (true, Some(_)) => return Err(invalid("a restore in place stays on the present node")),
+        };
+        let restores = recovery.restores(&view.state, cause, node, ids);
         Ok(Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost: None }]))
     }
 
@@ -146,12 +151,7 @@ fn volume_backup<'a>(
     {
         let lives = choice.lives(volume).into_iter().map(|backup| {
             let life = if backup.id == last.id { "the last volume" } else { "a deleted one" };
-            format!(
-                "--at {:.8} ({life}, {} as of {})",
-                backup.id,
-                model::Bytes(backup.bytes).roughly(),
-                utc(backup.at)
-            )
+            format!("--at {:.8} ({life}, {} bytes as of {})", backup.id, backup.bytes, utc(backup.at))
         });
         return Err(Status::failed_precondition(format!(
             "{} was deleted and created again; choose its backup: {}",

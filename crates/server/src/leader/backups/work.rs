@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use backups::{Catalog, Task, Work};
 use bytes::Bytes;
 use manager::Codec;
-use model::{BackupDestination, BackupSubject, ClusterId, NodeId, Phase, ReplicaId, StoredBackup};
+use model::{
+    BackupDestination, BackupSubject, ClusterId, NodeId, Phase, ReplicaId, RestoreCause, StoredBackup,
+};
 use proto::v1::{
     self,
     backup_job::{self as job, Folder, Folders},
@@ -47,6 +49,10 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
                 copy: restore.copy_on(node).0,
                 backup: restore.backup.clone(),
                 source: restore.source.to_string(),
+                replaces: task
+                    .copy_of(subject)
+                    .filter(|_| restore.cause == RestoreCause::InPlace)
+                    .map(|id| id.0),
                 names: match subject {
                     BackupSubject::Image(image) => backups::lost_names(cluster, image),
                     _ => Vec::new(),
