@@ -227,7 +227,8 @@ pub fn no_leader(view: &View) -> Option<Problem> {
     let needed = view.membership.voters.len() / 2 + 1;
     let reason = format!(
         "the server that answers reaches no leader, so nothing can be changed and other problems are unknown; replicas \
-         keep running, and {needed} of the voters must reach each other"
+         keep running, and {needed} of the voters must reach each other; if most are lost for good, see `wharf cluster \
+         recover --help`"
     );
     let command = "wharf cluster status".to_owned();
     (!view.has_leader)

@@ -38,7 +38,10 @@ fn voters(cluster: &Cluster) -> String {
     let can_fail = can_fail.unwrap_or_default();
     match unreachable.as_deref() {
         None if cluster.leader.is_none() => {
-            format!("{total}; no quorum here: this server is cut off, or fewer than {majority} work")
+            format!(
+                "{total}; no quorum here: this server is cut off, or fewer than {majority} work. If the others \
+                 are lost for good, see `wharf cluster recover --help`"
+            )
         }
         None => format!("{total}; quorum is {majority}; the leader did not report which are reachable"),
         Some([]) => format!("{total}, all reachable; {can_fail} can fail"),
@@ -128,7 +131,7 @@ mod tests {
     fn a_server_without_a_leader_speaks_only_for_itself() {
         let text = status(&v1::GetClusterResponse { leader: None, ..cluster() });
         assert!(text.contains("leader   none that this server can reach\n"), "{text}");
-        assert!(text.contains("this server is cut off, or fewer than 2 work\n"), "{text}");
+        assert!(text.contains("this server is cut off, or fewer than 2 work. If the others"), "{text}");
     }
 
     #[test]

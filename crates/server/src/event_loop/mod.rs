@@ -89,7 +89,8 @@ pub enum LinearizableReadError {
 pub enum NoLeader {
     #[error(
         "this server can reach no leader: it is cut off from the other servers, or they have none; try another \
-         server, or see `wharf cluster status`"
+         server, or see `wharf cluster status`. If most servers are lost for good, `wharf cluster recover --help` shows \
+         the way back"
     )]
     Unknown,
     /// A server with a full disk neither leads nor votes. If that is true for most voters, the cluster waits for free
