@@ -34,6 +34,7 @@ mod ports;
 mod power;
 mod pushes;
 mod readme;
+mod recoveries;
 mod releases;
 mod rented;
 mod rolling;
