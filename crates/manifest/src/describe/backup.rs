@@ -18,7 +18,7 @@ pub(super) fn policy() -> Record<BackupPolicy> {
         )
         .optional(
             "schedule",
-            "The times of the backups, like the `schedule` of a job. By default `\"0 3 * * *\"`.",
+            "The times of the backups, like the `schedule` of a job. By default, that of `wharf backup setup`.",
             CRON,
             lens!(schedule),
         )
