@@ -1,4 +1,4 @@
-"""Three hosts of `tests/host` with a wharf cluster. Everything ends with the private host around them."""
+"""Hosts of `tests/host` with a wharf cluster. Everything ends with the private host around them."""
 
 import argparse
 import json
@@ -8,13 +8,13 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 HOST = REPOSITORY / "tests/host"
 HOSTS = (1, 2, 3)
-FIRST_SERVER = "10.77.0.11:7400"
+ROLES = ("server", "agent")
 PATIENCE_S = 180
 
 
@@ -80,33 +80,50 @@ def path_on(host: int, path: str) -> Path:
     return Path(f"/run/hosts/{host}/root{path}")
 
 
+def server_on(host: int) -> str:
+    return f"10.77.0.1{host}:7400"
+
+
 class Cluster:
     """Each host has a server and an agent. The CLI runs outside of them, as on a workstation."""
 
-    def __init__(self, wharf: Path):
+    def __init__(self, wharf: Path, hosts: Sequence[int] = HOSTS):
         self.folder = Path(os.environ["TMPDIR"])
         # All hosts can read the copy, and no build replaces it.
-        self.program = shutil.copy(wharf, self.folder / "wharf")
+        self.program = self.folder / "wharf"
+        if not self.program.exists():
+            shutil.copy(wharf, self.program)
+        self.hosts = list(hosts)
         self.daemons: dict[tuple[int, str], subprocess.Popen] = {}
-        for host in HOSTS:
+        for host in hosts:
             run(HOST, "boot", host)
-        run(HOST, "on", 1, self.program, "cluster", "init", "--advertise", FIRST_SERVER)
-        self.start(1, "server")
+        run(HOST, "on", hosts[0], self.program, "cluster", "init", "--advertise", server_on(hosts[0]))
+        self.start(hosts[0], "server")
         wait_for("the first server", lambda: self.wharf("get", "nodes"))
-        for host, role in [(host, role) for role in ("server", "agent") for host in HOSTS][1:]:
-            token = self.wharf("cluster", "token", "create", "--role", role).stdout.strip()
-            run(HOST, "on", host, self.program, "join", "--token", token, FIRST_SERVER)
-            self.start(host, role)
+        for host, role in [(host, role) for role in ROLES for host in hosts][1:]:
+            self.join(host, role)
         wait_for("the cluster", self.expect_complete)
 
-    def wharf(self, *words, host: int = 1, **options) -> subprocess.CompletedProcess[str]:
-        socket = str(path_on(host, "/run/wharf/wharf.sock"))
+    def join(self, host: int, role: str) -> None:
+        token = self.wharf("cluster", "token", "create", "--role", role).stdout.strip()
+        run(HOST, "on", host, self.program, "join", "--token", token, server_on(self.hosts[0]))
+        self.start(host, role)
+
+    def add(self, host: int) -> None:
+        run(HOST, "boot", host)
+        self.hosts.append(host)
+        for role in ROLES:
+            self.join(host, role)
+        wait_for("the cluster", self.expect_complete)
+
+    def wharf(self, *words, host: int | None = None, **options) -> subprocess.CompletedProcess[str]:
+        socket = str(path_on(host or self.hosts[0], "/run/wharf/wharf.sock"))
         return run(self.program, *words, env=os.environ | {"WHARF_SOCKET": socket}, **options)
 
     def get(self, kind: str, namespace: str) -> list[dict]:
         return json.loads(self.wharf("get", kind, "-n", namespace, "-o", "json").stdout)
 
-    def problems(self, host: int = 1) -> list[dict]:
+    def problems(self, host: int | None = None) -> list[dict]:
         result = self.wharf("status", "-o", "json", host=host, check=False)
         expect(result.returncode in (0, 12, 13), f"wharf status: exit code {result.returncode}\n{result.stderr}")
         return json.loads(result.stdout)
@@ -119,7 +136,7 @@ class Cluster:
     def expect_complete(self) -> None:
         for words, cell in [(["cluster", "members"], "voter"), (["get", "nodes"], "ready")]:
             table = self.wharf(*words).stdout
-            expect(sum(cell in row.split() for row in table.splitlines()) == len(HOSTS), table)
+            expect(sum(cell in row.split() for row in table.splitlines()) == len(self.hosts), table)
 
     def drain(self, host: int) -> None:
         """Empties a node, and opens it again. The deadline stops the services whose data is there."""
@@ -135,13 +152,25 @@ class Cluster:
 
     def cut_power(self, host: int) -> None:
         """Syncs the disk, ends all processes at once, and boots again."""
+        self.switch_off(host)
+        self.switch_on(host)
+        wait_for("the cluster", self.expect_complete)
+
+    def switch_off(self, host: int) -> None:
         run(HOST, "on", host, "sync", "--file-system", "/")
         run(HOST, "off", host)
-        run(HOST, "boot", host)
-        for role in ("server", "agent"):
+        for role in ROLES:
             self.daemons[host, role].wait()
+
+    def switch_on(self, host: int) -> None:
+        run(HOST, "boot", host)
+        for role in ROLES:
             self.start(host, role)
-        wait_for("the cluster", self.expect_complete)
+
+    def expect_idle_backups(self) -> None:
+        """Fails while a backup or a restore waits, runs or has failed."""
+        subjects = json.loads(self.wharf("backup", "status", "-o", "json").stdout)
+        expect(all(subject["state"] in ("ok", "no backup", "excluded") for subject in subjects), subjects)
 
     def print_logs(self) -> None:
         for log in sorted(self.folder.glob("*.log")):

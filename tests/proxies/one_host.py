@@ -2,12 +2,11 @@
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
 from app import PORT
-from cluster import FIRST_SERVER, HOST, REPOSITORY, Cluster, expect, run, wait_for
+from cluster import REPOSITORY, Cluster, expect, run
 from images import write_image
 
 WHARF_ADDRESS = "10.77.0.11"
@@ -41,21 +40,8 @@ def app_service(name: str) -> dict:
 class OneHost(Cluster):
     def __init__(self, wharf: Path, *programs: Path):
         """Starts the cluster, and loads an image that has app.py and the programs in its root folder."""
-        self.folder = Path(os.environ["TMPDIR"])
-        self.program = shutil.copy(wharf, self.folder / "wharf")
-        self.daemons = {}
-        run(HOST, "boot", 1)
-        run(HOST, "on", 1, self.program, "cluster", "init", "--advertise", FIRST_SERVER)
-        self.start(1, "server")
-        token = wait_for("the server", lambda: self.wharf("cluster", "token", "create", "--role", "agent"))
-        run(HOST, "on", 1, self.program, "join", "--token", token.stdout.strip(), FIRST_SERVER)
-        self.start(1, "agent")
-        wait_for("the node", self.expect_complete)
+        super().__init__(wharf, [1])
         self.load_image([APP, *programs])
-
-    def expect_complete(self) -> None:
-        table = self.wharf("get", "nodes").stdout
-        expect("ready" in table.split(), table)
 
     def load_image(self, programs: list[Path]) -> None:
         root = self.folder / "image"
