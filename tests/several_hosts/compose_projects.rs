@@ -416,6 +416,13 @@ fn outside_client_with_rare_errors_causes_no_problem_and_no_rollback() {
     passes("calm", &[]);
 }
 
+/// Together, these seeds take every kind of step.
+#[test]
+#[ignore = "it takes a quarter of an hour, and needs MinIO: tests/run long"]
+fn life_of_a_project_with_backups_in_minio_matches_the_model() {
+    passes("life", &["--first", "2267", "--sequences", "6"]);
+}
+
 #[test]
 fn site_moves_from_nginx_without_a_failed_request() {
     passes("move-site", &[]);
