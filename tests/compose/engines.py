@@ -1,5 +1,6 @@
 """A generated project under Docker Compose and under wharf. Each has its own checkout."""
 
+import json
 import os
 import shlex
 import socketserver
@@ -163,6 +164,22 @@ class Wharf:
             elif replica["state"] == replica["desired"] == "running":
                 running[service].append(name)
         return running
+
+    def backup(self, *words: str) -> None:
+        result = self.cluster.wharf("backup", *words, "-n", self.project.name)
+        self.log.append(f"$ wharf backup {shlex.join(words)}\n{result.stdout}{result.stderr}".strip())
+
+    def back_up_volumes(self) -> dict[str, list[str]]:
+        """Returns the ids of the new backups, each with its volumes."""
+
+        def read(verb: str) -> list[dict]:
+            return json.loads(self.cluster.wharf("backup", verb, "-n", self.project.name, "-o", "json").stdout)
+
+        if all(volume["state"] == "excluded" for volume in read("status")):
+            return {}
+        earlier = read("ls")
+        self.backup("now")
+        return {backup["id"]: backup["content"] for backup in read("ls") if backup not in earlier}
 
     def services_on(self, host: int) -> set[str]:
         replicas = self.cluster.get("replicas", self.project.name)

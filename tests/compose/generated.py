@@ -6,6 +6,7 @@ All mounts are below /m, and so is a folder of the container's own files. Each l
 
 import json
 import random
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
 from images import REGISTRY
@@ -227,11 +228,13 @@ class Project:
             changes[mount.source + name] = None if deletes else self.new_file(mount, name)
         return changes
 
-    def writes(self, name: str, tag: str, appends: bool) -> str:
+    def writes(self, name: str, tag: str, appends: bool, skipped: Collection[Mount] = ()) -> str:
         """Returns commands that try to create a file in each mount and outside, and optionally to append to a file."""
         service = self.services[name]
-        commands = [f"echo written-{tag} >{OWN_FILES.target}/{tag}"] * (name != SCRIPT)
+        commands = [f"echo written-{tag} >{OWN_FILES.target}/{tag}"] * (name != SCRIPT and OWN_FILES not in skipped)
         for mount in service.mounts + [IMAGE_VOLUME] * (service.image == "volume:1"):
+            if mount in skipped:
+                continue
             # Docker creates the other folders for root, whereas wharf gives them to the container's user.
             if self.user and not (mount.tracked or mount.target in ("/m/named", "/m/image", "/m/host-old")):
                 continue

@@ -13,11 +13,12 @@ from pathlib import Path
 
 from cluster import Cluster, Failure, expect, wait_for
 from engines import Docker, Reports, Wharf
-from generated import CRASH, LIST, SCRIPT, START_TIME, Project, Step
+from generated import CRASH, LIST, OWN_FILES, SCRIPT, START_TIME, Project, Step
 from images import BUSYBOX_CONFIGS, publish
 from verdicts import Verdicts
 
 DRAIN = "a drain"
+RESTORE = "a restore"
 FAILED_ROLLOUT = 4
 LIST_RUNNING = ["ps", "--services", "--status", "running"]
 
@@ -176,8 +177,29 @@ class Sequence:
         if event == DRAIN:
             self.verdicts.drained = self.wharf.services_on(host)
 
+    def restore(self) -> None:
+        """Makes a backup, writes only under wharf, and restores the backup. Both engines then have the same files again.
+
+        Folders of hosts are left out, because a restore turns them into volumes.
+        """
+        if self.project.is_blocked():
+            return
+        self.begin(Step(RESTORE), "")
+        # A folder of the project has no backup until a container has written to it.
+        self.compare(lambda service, rank: self.project.writes(service, f"saved-{service}{rank}", appends=True))
+        backups = self.wharf.back_up_volumes()
+        skipped = [OWN_FILES, *(mount for mount in self.project.mounts if mount.source.startswith("/"))]
+        for service, replicas in self.replicas().items():
+            for replica in replicas:
+                self.wharf.shell(replica, self.project.writes(service, "unsaved", appends=True, skipped=skipped) + ":")
+        for backup, content in backups.items():
+            if volumes := [name for name in content if "/host--" not in name]:
+                self.wharf.backup("restore", *volumes, "--at", backup)
+                self.verdicts.restored += volumes
+        self.recover()
+
     def recover(self) -> None:
-        """Checks that a drain or a reboot has changed no file and started no script. Starts the services that stay down."""
+        """Checks that an event has changed no file and started no script. Starts the services that stay down."""
         optional = tuple(it for it in self.project.servers if self.project.services[it].restart == "no")
 
         def list_missing(engine: Docker | Wharf) -> set[str]:

@@ -50,6 +50,8 @@ class Verdicts:
         self.messages: list[str] = []
         # The services that had a replica on the node that the current step drains.
         self.drained: set[str] = set()
+        # The volumes that the current step restores.
+        self.restored: list[str] = []
         # The excused differences: a path, the lines that only Docker has, and those that only wharf has.
         self.lasting: set[tuple[str, frozenset[str], frozenset[str]]] = set()
         self.versions_run: set[int] = set()
@@ -60,6 +62,7 @@ class Verdicts:
 
     def begin(self, step: Step) -> None:
         self.step, self.messages, self.drained = step, [], set()
+        self.restored = []
         if step.kind == "down -v":
             anonymous = (IMAGE_VOLUME.target, "/m/anonymous")
             self.lasting = {difference for difference in self.lasting if not difference[0].startswith(anonymous)}
@@ -76,6 +79,9 @@ class Verdicts:
         """Returns the reason for which wharf may replace containers of a service that Docker keeps."""
         if service in self.drained:
             return "drain replaces a container (needs no message)"
+        mounts = [*self.project.services[service].mounts, IMAGE_VOLUME]
+        if any(names(volume, mount, service) for volume in self.restored for mount in mounts):
+            return "restore of its volume replaces a container"
         has_revision = any(re.search(rf"\b{service}\b.*\(revision \d", message) for message in self.messages)
         if has_revision and self.step.kind in ("files", "checkout", "remount"):
             return "changed files of the project replace a container"
