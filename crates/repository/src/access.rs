@@ -48,7 +48,7 @@ impl Access {
         ];
         let Some((doing, _)) = results.into_iter().find(|(_, is_right)| !is_right) else { return Ok(()) };
         let reason = "the result is wrong; check the address, and any cache in front of the storage".into();
-        Err(Error::Storage { doing, place: self.storage.address(), reason })
+        Err(Error::Storage { doing, place: self.storage.address(), reason, is_refusal: false })
     }
 
     /// Creates a repository with this restic password, and returns its master key. Only one process may do so at a time.

@@ -17,8 +17,9 @@ pub enum Error {
     ReadOnly,
     #[error("{0}")]
     Invalid(String),
+    /// `is_refusal`: the storage works, but declines the request, as for lack of space or of a permission.
     #[error("cannot {doing} {place}: {reason}")]
-    Storage { doing: &'static str, place: String, reason: String },
+    Storage { doing: &'static str, place: String, reason: String, is_refusal: bool },
     #[error("the backup {0} does not exist; choose another one")]
     NoSnapshot(String),
     #[error("the backup does not contain {0:?}")]

@@ -15,7 +15,7 @@ use rustic_core::{FileType, Id};
 
 use crate::error::Error;
 use crate::progress::Progress;
-use crate::storage::{Storage, Store};
+use crate::storage::{Failure, Storage, Store};
 
 /// The folder to which `check` moves damaged objects, as a prefix of their keys.
 pub(crate) const QUARANTINE: &str = "damaged/";
@@ -24,7 +24,7 @@ pub(crate) const QUARANTINE: &str = "damaged/";
 pub(crate) type Listing = BTreeMap<Id, u32>;
 
 pub(crate) struct Objects {
-    store: Box<dyn Store>,
+    store: Arc<dyn Store>,
     address: String,
     failure: OnceLock<Error>,
     cache: Option<PathBuf>,
@@ -57,13 +57,15 @@ impl Objects {
         &self,
         doing: &'static str,
         key: &str,
-        send: impl FnOnce() -> Result<T, String>,
+        send: impl FnOnce() -> Result<T, Failure>,
     ) -> Result<T, Error> {
         self.status()?;
         let result = send();
         self.progress.report();
-        result.map_err(|reason| {
-            self.fail(Error::Storage { doing, place: format!("{}/{key}", self.address), reason })
+        result.map_err(|failure| {
+            let is_refusal = matches!(failure, Failure::Refused(_));
+            let (Failure::Refused(reason) | Failure::Other(reason)) = failure;
+            self.fail(Error::Storage { doing, place: format!("{}/{key}", self.address), reason, is_refusal })
         })
     }
 

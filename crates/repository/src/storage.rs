@@ -20,36 +20,49 @@ pub enum Storage {
     /// An existing folder.
     Folder(PathBuf),
     S3 {
-        /// `http(s)://HOST[:PORT]/BUCKET[/PREFIX]`
+        /// `http(s)://HOST[:PORT]/BUCKET[/PREFIX]` or `http(s)://BUCKET.HOST[:PORT][/PREFIX]`
         url: String,
         /// `None` derives the region from the host name, or learns it from the server.
         region: Option<String>,
         access_key: String,
         secret_key: String,
+        /// The third part of temporary credentials.
+        session_token: Option<String>,
         /// CAs to trust beside those of the system.
         ca_pem: Option<String>,
     },
 }
 
-/// Objects by their keys, which are paths relative to the repository. Errors are reasons for users.
+/// A failed request, with the reason for users.
+pub(crate) enum Failure {
+    /// The storage works, but declines the request, as for lack of space or of a permission.
+    Refused(String),
+    Other(String),
+}
+
+/// Objects by their keys, which are paths relative to the repository.
 pub(crate) trait Store: Send + Sync {
     /// Stores an object atomically and durably.
-    fn put(&self, key: &str, content: Bytes) -> Result<(), String>;
+    fn put(&self, key: &str, content: Bytes) -> Result<(), Failure>;
     /// Returns an object, or as much of a range as it has; `None` if it does not exist.
-    fn get(&self, key: &str, range: Option<Range<u32>>) -> Result<Option<Bytes>, String>;
+    fn get(&self, key: &str, range: Option<Range<u32>>) -> Result<Option<Bytes>, Failure>;
     /// Returns the keys and sizes of all objects below a folder.
-    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, String>;
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, Failure>;
     /// Deletes an object, if it exists.
-    fn delete(&self, key: &str) -> Result<(), String>;
+    fn delete(&self, key: &str) -> Result<(), Failure>;
 }
 
 impl Storage {
-    pub(crate) fn connect(&self, progress: Arc<Progress>) -> Result<Box<dyn Store>, Error> {
+    pub(crate) fn connect(&self, progress: Arc<Progress>) -> Result<Arc<dyn Store>, Error> {
         Ok(match self {
-            Storage::Folder(path) => Box::new(folder::Folder(path.clone())),
-            Storage::S3 { url, region, access_key, secret_key, ca_pem } => {
-                let keys = signature::Keys { access: access_key.clone(), secret: secret_key.clone() };
-                Box::new(
+            Storage::Folder(path) => Arc::new(folder::Folder(path.clone())),
+            Storage::S3 { url, region, access_key, secret_key, session_token, ca_pem } => {
+                let keys = signature::Keys {
+                    access: access_key.clone(),
+                    secret: secret_key.clone(),
+                    token: session_token.clone(),
+                };
+                Arc::new(
                     s3::Bucket::new(url, region.clone(), keys, ca_pem.clone(), progress)
                         .map_err(Error::Invalid)?,
                 )

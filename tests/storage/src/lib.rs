@@ -18,6 +18,8 @@ pub const ACCESS_KEY: &str = "GK0123456789abcdef01234567";
 pub const SECRET_KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// Differs from the default of clients, so that they have to learn it.
 pub const REGION: &str = "harbor";
+/// The servers also answer at `BUCKET.DOMAIN`.
+pub const DOMAIN: &str = "s3.test";
 
 /// A server with an empty [`BUCKET`]. Dropping it ends the server and removes its data.
 #[derive(Debug)]
@@ -36,7 +38,7 @@ impl Server {
         let text = format!(
             "metadata_dir = '{root}/meta'\ndata_dir = '{root}/data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
              rpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\nrpc_secret = '{SECRET_KEY}'\n\
-             [s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n"
+             [s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\nroot_domain = '.{DOMAIN}'\n"
         );
         fs::write(&config, text).expect("the configuration");
         let server = Server::start(program("garage").arg("-c").arg(&config).arg("server"), address, folder);
@@ -64,6 +66,7 @@ impl Server {
         command
             .args(["server", "--quiet", "--address", &address.to_string()])
             .arg(data)
+            .env("MINIO_DOMAIN", DOMAIN)
             .env("HOME", folder.path());
         command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
         command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_SITE_REGION", REGION)]);

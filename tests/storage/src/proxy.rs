@@ -19,6 +19,35 @@ pub enum Fault {
     Status(u16),
     /// Closes the connection in the middle of the request.
     CutOff,
+    /// Answers requests with this method with an error of S3, and forwards the others.
+    Error { method: &'static str, status: u16, code: &'static str, message: &'static str },
+    /// Refuses a PUT without `Content-MD5`, as AWS does with Object Lock. The server verifies the value.
+    ObjectLock,
+    /// Answers with 307, as AWS does for a new bucket.
+    Redirect(SocketAddr),
+}
+
+impl Fault {
+    /// Returns the status, further header lines and the body, unless the server is to answer the request.
+    fn answer(self, head: &[String]) -> Option<(u16, String, String)> {
+        let error = |code, message| format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+        let mut words = head.first()?.split(' ');
+        let asked = words.next()?;
+        let has_checksum = head.iter().any(|line| line.to_lowercase().starts_with("content-md5:"));
+        match self {
+            Fault::Status(status) => Some((status, String::new(), "<html>Sorry</html>".into())),
+            Fault::Error { method, status, code, message } => {
+                (asked == method).then(|| (status, String::new(), error(code, message)))
+            }
+            Fault::ObjectLock => (asked == "PUT" && !has_checksum)
+                .then(|| (400, String::new(), error("InvalidRequest", "Object Lock needs a checksum"))),
+            Fault::Redirect(target) => {
+                let location = format!("Location: http://{target}{}\r\n", words.next()?);
+                Some((307, location, error("TemporaryRedirect", "Use the other endpoint")))
+            }
+            Fault::None | Fault::Slow { .. } | Fault::CutOff => None,
+        }
+    }
 }
 
 /// Listens until the process ends.
@@ -78,9 +107,9 @@ impl Proxy {
         let length =
             head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
         let (length, fault) = (length.unwrap_or(0), self.next_fault());
-        if let Fault::Status(status) = fault {
+        if let Some((status, headers, body)) = fault.answer(&head) {
             io::copy(&mut reader.take(length), &mut io::sink())?;
-            return write!(client, "HTTP/1.1 {status} Fault\r\nConnection: close\r\n\r\n<html>Sorry</html>");
+            return write!(client, "HTTP/1.1 {status} Fault\r\n{headers}Connection: close\r\n\r\n{body}");
         }
         let mut server = TcpStream::connect(server)?;
         write!(server, "{}\r\nConnection: close\r\n\r\n", head.join("\r\n"))?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustic_core::Id;
 
-use super::Store;
+use super::{Failure, Store};
 
 /// The folder of files that are being written.
 const DRAFTS: &str = "tmp";
@@ -41,15 +41,15 @@ impl Folder {
 }
 
 impl Store for Folder {
-    fn put(&self, key: &str, content: Bytes) -> Result<(), String> {
+    fn put(&self, key: &str, content: Bytes) -> Result<(), Failure> {
         // Other processes rename and remove drafts at the same time, and the next write tries again.
         let _ = self.remove_old_drafts();
         let draft = Path::new(DRAFTS).join(Id::random().to_hex());
-        self.create_parents(&draft).and_then(|()| self.create_parents(key.as_ref())).map_err(reason)?;
-        durable_file::replace_from(&self.0.join(draft), &self.0.join(key), content).map_err(reason)
+        self.create_parents(&draft).and_then(|()| self.create_parents(key.as_ref())).map_err(failure)?;
+        durable_file::replace_from(&self.0.join(draft), &self.0.join(key), content).map_err(failure)
     }
 
-    fn get(&self, key: &str, range: Option<Range<u32>>) -> Result<Option<Bytes>, String> {
+    fn get(&self, key: &str, range: Option<Range<u32>>) -> Result<Option<Bytes>, Failure> {
         let read = |path| {
             let Some(range) = range else { return fs::read(path) };
             let (mut file, mut content) = (File::open(path)?, Vec::with_capacity(range.len()));
@@ -59,10 +59,10 @@ impl Store for Folder {
         if_found(read(self.0.join(key)).map(Bytes::from))
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, String> {
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, Failure> {
         let mut objects = Vec::new();
         for entry in if_found(fs::read_dir(self.0.join(folder)))?.into_iter().flatten() {
-            let entry = entry.map_err(reason)?;
+            let entry = entry.map_err(failure)?;
             let key = format!("{folder}/{}", entry.file_name().display());
             match if_found(entry.metadata())? {
                 Some(found) if found.is_dir() => objects.extend(self.list(&key)?),
@@ -73,21 +73,25 @@ impl Store for Folder {
         Ok(objects)
     }
 
-    fn delete(&self, key: &str) -> Result<(), String> {
+    fn delete(&self, key: &str) -> Result<(), Failure> {
         if_found(durable_file::remove(&self.0.join(key))).map(drop)
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> Result<Option<T>, String> {
+fn if_found<T>(result: io::Result<T>) -> Result<Option<T>, Failure> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some).map_err(reason),
+        result => result.map(Some).map_err(failure),
     }
 }
 
-fn reason(error: io::Error) -> String {
+fn failure(error: io::Error) -> Failure {
+    let reason = format!("{error}; check that the folder exists, is mounted, and is writable for root");
     match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => format!("{error}; free space there"),
-        _ => format!("{error}; check that the folder exists, is mounted, and is writable for root"),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            Failure::Refused(format!("{error}; free space there"))
+        }
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Failure::Refused(reason),
+        _ => Failure::Other(reason),
     }
 }

@@ -64,7 +64,7 @@ pub struct Site {
 pub fn s3(url: &str, secret_key: &str) -> Access {
     let (url, access_key, secret_key) = (url.into(), storage::ACCESS_KEY.into(), secret_key.into());
     Access {
-        storage: Storage::S3 { url, region: None, access_key, secret_key, ca_pem: None },
+        storage: Storage::S3 { url, region: None, access_key, secret_key, session_token: None, ca_pem: None },
         is_read_only: false,
         cache: None,
     }

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Access, Error};
+use repository::{Access, Error, Storage};
 use rustix::fs::{XattrFlags, setxattr};
-use storage::{ACCESS_KEY, Fault, Proxy, REGION, SECRET_KEY, Server};
+use storage::{ACCESS_KEY, BUCKET, DOMAIN, Fault, Proxy, REGION, SECRET_KEY, Server};
 
 use crate::site::{Event, PASSWORD, PATH, Site, folder, hook, quiet, run, s3};
 use crate::snapshot::assert_equal;
@@ -136,4 +136,80 @@ fn minio_corrects_a_wrong_clock() {
     assert!(
         run(command.arg("minio_corrects_a_wrong_clock").env("BUCKET_URL", server.url())).contains("1 passed")
     );
+}
+
+#[test]
+fn garage_and_minio_serve_the_same_repository_at_both_kinds_of_address() {
+    let servers = [Server::garage(LOCAL), Server::minio(LOCAL)];
+    Site::new()
+        .shell(&format!("echo 127.0.0.1 localhost {BUCKET}.{DOMAIN} >hosts; mount --bind hosts /etc/hosts"));
+    for server in servers {
+        for prefix in ["", "/backups", "/team/data/"] {
+            let by_host =
+                s3(&format!("http://{BUCKET}.{DOMAIN}:{}{prefix}", server.address.port()), SECRET_KEY);
+            by_host.probe().unwrap();
+            let site = Site::with(|_| by_host);
+            site.random_file("file", "1K");
+            let id = site.save();
+            Site { access: s3(&format!("{}{prefix}", server.url()), SECRET_KEY), ..site }
+                .assert_restores(&id);
+        }
+        s3(&format!("http://{}", server.address), SECRET_KEY).probe().unwrap_err();
+    }
+}
+
+#[test]
+fn minio_works_behind_the_demands_and_temporary_errors_of_aws() {
+    let server = Server::minio(LOCAL);
+    let proxy = Proxy::start(LOCAL, server.address);
+    let access = s3(&proxy.url(), SECRET_KEY);
+    for fault in [Fault::ObjectLock, Fault::Redirect(server.address)] {
+        proxy.inject(&[fault]);
+        access.probe().unwrap();
+    }
+    for (status, code) in [(409, "OperationAborted"), (400, "IncompleteBody")] {
+        let mut faults =
+            vec![Fault::Error { method: "PUT", status, code, message: "" }; proxy.requests() + 2];
+        faults.extend([Fault::None; 20]);
+        proxy.inject(&faults);
+        access.probe().unwrap();
+    }
+    proxy.inject(&[Fault::Redirect(proxy.address)]);
+    assert!(access.probe().unwrap_err().to_string().contains("307"));
+
+    let message = format!("The cap of &quot;{ACCESS_KEY}&quot;\nis exceeded").leak();
+    proxy.inject(&[Fault::Error { method: "PUT", status: 403, code: "AccessDenied", message }]);
+    let error = access.probe().unwrap_err().to_string();
+    assert!(error.contains(r#"(AccessDenied: The cap of "***" is exceeded)"#), "{error}");
+}
+
+/// Returns temporary credentials of MinIO that allow only these actions.
+fn session(server: &Server, actions: &[&str]) -> Access {
+    let statement = format!(r#"{{"Effect":"Allow","Action":{actions:?},"Resource":["arn:aws:s3:::*"]}}"#);
+    let policy = format!(r#"Policy={{"Version":"2012-10-17","Statement":[{statement}]}}"#);
+    let answer = run(Command::new("curl")
+        .args(["-fsS", "-dAction=AssumeRole&Version=2011-06-15", "--data-urlencode", &policy])
+        .args([
+            "--aws-sigv4",
+            &format!("aws:amz:{REGION}:sts"),
+            "--user",
+            &format!("{ACCESS_KEY}:{SECRET_KEY}"),
+        ])
+        .arg(format!("http://{}/", server.address)));
+    let field = |name| answer.split(['<', '>']).skip_while(|part| *part != name).nth(1).unwrap().to_owned();
+    let storage = Storage::S3 {
+        url: server.url(),
+        region: None,
+        access_key: field("AccessKeyId"),
+        secret_key: field("SecretAccessKey"),
+        session_token: Some(field("SessionToken")),
+        ca_pem: None,
+    };
+    Access { storage, is_read_only: false, cache: None }
+}
+
+#[test]
+fn minio_accepts_session_tokens() {
+    let server = Server::minio(LOCAL);
+    session(&server, &["s3:*"]).probe().unwrap();
 }

@@ -62,7 +62,9 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
     let v1::BackupStorage { location, region, access_key, secret_key, ca, .. } = storage.unwrap_or_default();
     let storage = match location.starts_with('/') {
         true => Storage::Folder(location.into()),
-        false => Storage::S3 { url: location, region, access_key, secret_key, ca_pem: ca },
+        false => {
+            Storage::S3 { url: location, region, access_key, secret_key, session_token: None, ca_pem: ca }
+        }
     };
     let access = Access { storage, is_read_only, cache: Some(cache.into()) };
     let open = || access.open(&key);
