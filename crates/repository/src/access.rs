@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rustic_core::repofile::{Chunker, MasterKey};
@@ -9,7 +10,7 @@ use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStat
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
 use crate::backend::{Backend, View};
-use crate::error::Error;
+use crate::error::{Error, refusal_of};
 use crate::objects::{Objects, key};
 use crate::storage::Storage;
 
@@ -33,20 +34,33 @@ pub struct Repository {
     credentials: Credentials,
 }
 
+/// Whether the storage lets these credentials delete objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    Allowed,
+    /// Has the refusal of the storage. Backups work, but old ones stay.
+    Refused(Error),
+}
+
 impl Access {
     /// Writes, reads, lists and deletes a small object.
-    pub fn probe(&self) -> Result<(), Error> {
+    pub fn probe(&self) -> Result<Deletion, Error> {
         let (objects, id) = (self.objects()?, Id::random());
         let key = format!("probe/{}", key(FileType::Key, &id));
         let content = Bytes::from(key.clone());
         objects.put(&key, content.clone())?;
-        let results = [
+        let mut results = vec![
             ("read a range in", objects.get(&key, Some(3..20))? == Some(content.slice(3..20))),
             ("read in", objects.get(&key, None)? == Some(content)),
             ("list", objects.list_in("probe/", FileType::Key)?.contains_key(&id)),
-            ("delete in", objects.delete(&key).and_then(|()| objects.get(&key, None))?.is_none()),
         ];
-        let Some((doing, _)) = results.into_iter().find(|(_, is_right)| !is_right) else { return Ok(()) };
+        let deletion = refusal_of(objects.delete(&key))?.map_or(Deletion::Allowed, Deletion::Refused);
+        if deletion == Deletion::Allowed {
+            results.push(("delete in", objects.get(&key, None)?.is_none()));
+        }
+        let Some((doing, _)) = results.into_iter().find(|(_, is_right)| !is_right) else {
+            return Ok(deletion);
+        };
         let reason = "the result is wrong; check the address, and any cache in front of the storage".into();
         Err(Error::Storage { doing, place: self.storage.address(), reason, is_refusal: false })
     }
@@ -123,6 +137,16 @@ impl Repository {
     pub(crate) fn run<T>(&self, operation: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         let result = operation();
         self.objects().status().and(result)
+    }
+
+    /// Runs a step, and returns the refusal of the storage, if any. The operation can continue after a refusal.
+    pub(crate) fn attempt(
+        &self,
+        step: impl FnOnce(&Repository) -> Result<(), Error>,
+    ) -> Result<Option<Error>, Error> {
+        let mut separate = self.with_view(self.backend.view.clone());
+        separate.backend.objects = Arc::new(self.objects().clone());
+        refusal_of(separate.run(|| step(&separate)))
     }
 }
 

@@ -23,7 +23,7 @@ const MIN_READ_BYTES: u64 = 256 << 20;
 
 impl Repository {
     /// Reads all metadata and part `part` (from 0) of `parts` of the packs, but at least 256 MiB. Returns sentences
-    /// about damage. Unless the repository is read-only, later backups no longer rely on the damaged objects.
+    /// about damage. If the storage can be changed, later backups no longer rely on the damaged objects.
     pub fn check(self, part: u32, parts: u32, observer: Arc<dyn Observer>) -> Result<Vec<String>, Error> {
         self.objects().progress.report_to(observer);
         self.run(|| self.with_view(View::Uncached).find_damage(part, parts.max(1)))
@@ -31,9 +31,9 @@ impl Repository {
 
     fn find_damage(&self, part: u32, parts: u32) -> Result<Vec<String>, Error> {
         let (objects, survey) = (self.objects(), self.survey()?);
-        let absent = survey.missing.iter().filter(|id| !survey.packs.contains_key(id));
-        let mut findings: Vec<_> =
-            absent.map(|id| format!("the pack {} is missing", key(FileType::Pack, id))).collect();
+        let absent = Vec::from_iter(survey.missing.iter().filter(|id| !survey.packs.contains_key(id)));
+        let mut findings = Vec::new();
+        let mut refusal = None;
         let mut chosen = &choose(&survey.packs, part % parts, parts) | &survey.missing;
         for (_, file) in self.rustic()?.stream_files::<IndexFile>()?.flatten() {
             chosen.extend(
@@ -58,29 +58,46 @@ impl Repository {
             .expect(listings.iter().flat_map(|(_, _, it)| it.values()).map(|size| u64::from(*size)).sum());
         for (name, kind, listing) in listings {
             for (id, size) in listing {
-                if !self.verify(kind, id, size)? {
+                if !self.verify(kind, id, size, &mut refusal)? {
                     findings.push(format!("the {name} {} is damaged", key(kind, &id)));
                 }
                 objects.progress.advance(size.into());
             }
         }
-        for (id, file) in self.repair()? {
+        let diagnosis = self.diagnose()?;
+        if !objects.is_read_only {
+            refusal = refusal.or(self.attempt(|repository| repository.repair(&diagnosis))?);
+        }
+        // An interrupted pruning of a full storage leaves missing packs in the index, and they do no harm once repaired.
+        if objects.is_read_only || refusal.is_some() || !diagnosis.damaged.is_empty() {
+            findings
+                .extend(absent.iter().map(|id| format!("the pack {} is missing", key(FileType::Pack, id))));
+        }
+        for (id, file) in diagnosis.damaged {
             findings.push(format!("the backup {} of {} lacks data", id.to_hex().as_str(), file.paths));
+        }
+        if !findings.is_empty() {
+            findings
+                .extend(refusal.map(|refusal| format!("later backups can have the same damage: {refusal}")));
         }
         Ok(findings)
     }
 
-    /// Returns `false` for a damaged object, and moves it to the quarantine. Pruning may have deleted the object.
-    fn verify(&self, kind: FileType, id: Id, size: u32) -> Result<bool, Error> {
+    /// Returns `false` for a damaged object, and moves it to the quarantine until the storage refuses that. Pruning
+    /// may have deleted the object.
+    fn verify(&self, kind: FileType, id: Id, size: u32, refusal: &mut Option<Error>) -> Result<bool, Error> {
         let (objects, key) = (self.objects(), key(kind, &id));
         let read_damaged =
             || objects.get(&key, None).map(|found| found.filter(|content| hash(content) != id));
         // A faulty transfer must not replace an intact object.
         let Some(first) = read_damaged()? else { return Ok(true) };
         let Some(second) = read_damaged()? else { return Ok(true) };
-        if first == second && first.len() == size as usize && kind != FileType::Key && !objects.is_read_only {
-            objects.put(&format!("{QUARANTINE}{key}"), first)?;
-            objects.delete(&key)?;
+        let is_certain = first == second && first.len() == size as usize;
+        if is_certain && kind != FileType::Key && !objects.is_read_only && refusal.is_none() {
+            *refusal = self.attempt(|repository| {
+                repository.objects().put(&format!("{QUARANTINE}{key}"), first)?;
+                repository.objects().delete(&key)
+            })?;
         }
         Ok(false)
     }

@@ -67,3 +67,11 @@ impl From<volumes::Error> for Error {
         own.cloned().unwrap_or_else(|| Error::Files(one_line(&chain(&error))))
     }
 }
+
+/// Separates a refusal of the storage, which becomes the value, from all other errors.
+pub(crate) fn refusal_of(result: Result<(), Error>) -> Result<Option<Error>, Error> {
+    match result {
+        Err(refusal @ Error::Storage { is_refusal: true, .. }) => Ok(Some(refusal)),
+        result => result.map(|()| None),
+    }
+}

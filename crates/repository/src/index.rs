@@ -9,8 +9,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use rustic_core::repofile::{IndexFile, SnapshotFile};
-use rustic_core::{FileType, Id, IndexedFullStatus, PackedId, RepairIndexOptions, TreeId};
+use rustic_core::repofile::{BlobType, IndexFile, SnapshotFile};
+use rustic_core::{DataId, FileType, Id, IndexedFullStatus, PackedId, RepairIndexOptions, TreeId};
 
 use crate::access::Repository;
 use crate::backend::View;
@@ -34,6 +34,16 @@ pub(crate) struct Survey {
     valid: Listing,
     /// The stored packs that no valid index file offers.
     pub(crate) unindexed: Listing,
+}
+
+/// The result of comparing the snapshots with the index and the packs.
+pub(crate) struct Diagnosis {
+    /// The snapshots that lack data.
+    pub(crate) damaged: Vec<(Id, SnapshotFile)>,
+    /// The packs that snapshots need, but no valid index file offers.
+    needed: Listing,
+    /// The index files that offer missing packs.
+    outdated: Vec<Id>,
 }
 
 impl Repository {
@@ -82,9 +92,7 @@ impl Repository {
         self.backend.capture(|| rustic.repair_index(&RepairIndexOptions::default(), false))
     }
 
-    /// Returns the snapshots that lack data. Unless the repository is read-only, also removes missing packs from the
-    /// index, and adds the packs that snapshots need.
-    pub(crate) fn repair(&self) -> Result<Vec<(Id, SnapshotFile)>, Error> {
+    pub(crate) fn diagnose(&self) -> Result<Diagnosis, Error> {
         let rustic = self.rustic()?;
         let mut damaged: Vec<_> =
             rustic.stream_files::<SnapshotFile>()?.flatten().map(|(id, file)| (*id, file)).collect();
@@ -98,13 +106,48 @@ impl Repository {
                 needed.extend(survey.unindexed.iter().filter(|(id, _)| usage.used.contains(id)));
             }
         }
-        if !self.objects().is_read_only {
-            self.add_to_index(needed)?;
-            survey.outdated.iter().try_for_each(|id| self.objects().delete(&key(FileType::Index, id)))?;
-        }
         let remaining = self.objects().list(FileType::Snapshot)?;
         damaged.retain(|(id, _)| remaining.contains_key(id));
-        Ok(damaged)
+        Ok(Diagnosis { damaged, needed, outdated: survey.outdated })
+    }
+
+    /// Adds the packs that snapshots need to the index, and removes missing packs from it.
+    pub(crate) fn repair(&self, diagnosis: &Diagnosis) -> Result<(), Error> {
+        self.add_to_index(diagnosis.needed.clone())?;
+        diagnosis.outdated.iter().try_for_each(|id| self.objects().delete(&key(FileType::Index, id)))
+    }
+
+    /// Returns the packs without which all snapshots stay readable through the unchanged index. Writes nothing.
+    pub(crate) fn dispensable_packs(&self) -> Result<Listing, Error> {
+        let rustic = self.rustic()?;
+        let snapshots = Vec::from_iter(rustic.stream_files::<SnapshotFile>()?.flatten());
+        let survey = self.survey()?;
+        let mut usage = Usage::new(self.extended_index(&survey, Listing::new())?, &survey.packs);
+        if !snapshots.iter().all(|(_, file)| usage.is_complete(file.tree)) {
+            usage = Usage::new(self.extended_index(&survey, survey.unindexed.clone())?, &survey.packs);
+        }
+        // The needs of incomplete, unreadable and new snapshots are unknown.
+        let mut unknown = self.objects().list(FileType::Snapshot)?;
+        for (id, _) in snapshots.iter().filter(|(_, file)| usage.is_complete(file.tree)) {
+            unknown.remove(id);
+        }
+        if !unknown.is_empty() {
+            return Err(Error::Damaged(unknown.keys().map(|id| id.to_hex().to_string()).collect()));
+        }
+        let mut packs = survey.packs.clone();
+        packs.retain(|id, _| !usage.used.contains(id));
+        for (_, file) in rustic.stream_files::<IndexFile>()?.flatten() {
+            // Readers choose any offered copy of a blob, and rustic's pruning also reads trees from marked packs.
+            let copies = file
+                .packs
+                .iter()
+                .filter(|pack| pack.blobs.iter().any(|blob| usage.may_need((*blob.id).into())));
+            let listed = file.packs.iter().chain(&file.packs_to_delete);
+            for pack in listed.filter(|pack| pack.blob_type() == BlobType::Tree).chain(copies) {
+                packs.remove(&pack.id);
+            }
+        }
+        Ok(packs)
     }
 }
 
@@ -136,6 +179,10 @@ impl Usage<'_> {
         }
         self.visited.insert(id, is_complete);
         is_complete
+    }
+
+    fn may_need(&self, blob: DataId) -> bool {
+        self.index.get_index_entry(&blob).is_ok_and(|entry| self.used.contains(&entry.pack))
     }
 
     fn has(&mut self, blob: &impl PackedId) -> bool {

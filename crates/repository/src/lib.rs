@@ -6,7 +6,8 @@
 //! Processes take no locks, and may be killed at any point:
 //!
 //! - Objects appear atomically. A snapshot is stored last, after a check that the storage has all its data.
-//! - Pruning first marks unused packs. A later run deletes them, unless a snapshot needs them by then.
+//! - Pruning first marks unused packs. A later run deletes them, unless a snapshot needs them by then. Only a
+//!   full storage loses them at once (see `prune`).
 //! - Pruning stops if the index lacks data of any snapshot. The index can be rebuilt from the packs (see `index`).
 //!
 //! Start at [`Access`], then read `save`.
@@ -32,7 +33,7 @@ mod storage;
 mod error;
 mod progress;
 
-pub use access::{Access, Repository};
+pub use access::{Access, Deletion, Repository};
 pub use error::Error;
 pub use progress::Observer;
 pub use save::{Folder, Save};

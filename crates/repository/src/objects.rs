@@ -23,6 +23,8 @@ pub(crate) const QUARANTINE: &str = "damaged/";
 /// The ids and sizes of objects.
 pub(crate) type Listing = BTreeMap<Id, u32>;
 
+/// A clone shares the storage, but records its later failures separately.
+#[derive(Clone)]
 pub(crate) struct Objects {
     store: Arc<dyn Store>,
     address: String,

@@ -1,17 +1,29 @@
 //! Removes snapshots, and lets rustic delete the data that no snapshot needs.
+//!
+//! rustic writes a new index before it deletes anything, which a full storage refuses. There, packs that no snapshot can
+//! read are deleted first, and the index follows. After an interruption between the two, all snapshots are intact, but
+//! backups of the deleted data fail until the next pruning or check.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ring::rand::{SecureRandom as _, SystemRandom};
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{BlobType, IndexFile};
 use rustic_core::{FileType, LimitOption, PruneOptions};
 
-use crate::access::Repository;
+use crate::access::{Deletion, Repository};
 use crate::error::Error;
 use crate::objects::key;
 use crate::progress::Observer;
+
+/// Backups wait while packs are rewritten. The next run continues.
+const MAX_REPACK_BYTES: u64 = 2 << 30;
+/// The object that tests for room. The key is fixed, so that at most one is left behind.
+const FILLER: &str = "probe/room";
+/// A storage without room for the largest pack counts as full.
+const MIN_ROOM_BYTES: usize = 17 << 20;
 
 impl Repository {
     /// Removes these snapshots if they exist. Their data stays until it is pruned.
@@ -22,6 +34,7 @@ impl Repository {
     }
 
     /// Removes these snapshots if they exist, marks unused packs, and deletes those marked at least `keep_unused` ago.
+    /// A full storage gets no such delay, so no backup may run meanwhile. One that refuses deletions is left as it is.
     ///
     /// Fails with [`Error::Damaged`] while other snapshots lack data. The given ones are removed even then.
     pub fn prune(
@@ -29,28 +42,69 @@ impl Repository {
         forget: &[String],
         keep_unused: Duration,
         observer: Arc<dyn Observer>,
-    ) -> Result<(), Error> {
+    ) -> Result<Deletion, Error> {
         self.objects().require_writable()?;
         self.objects().progress.report_to(observer);
         let delay = Span::try_from(keep_unused).map_err(|error| Error::Invalid(error.to_string()))?;
-        // Backups wait meanwhile. The next run continues.
-        let options = PruneOptions::default().keep_delete(delay).max_repack("2GiB".parse::<LimitOption>()?);
-        self.run(|| {
-            self.forget(forget)?;
-            self.unmark_ambiguous_blobs()?;
-            let rustic = self.rustic()?;
-            // Planning fails after damage, and also if a backup ends at the same time.
-            let plan = rustic.prune_plan(&options).or_else(|_| {
-                let damaged: Vec<_> = self.repair()?.iter().map(|(id, _)| id.to_hex().to_string()).collect();
-                if damaged.is_empty() {
-                    Ok(rustic.prune_plan(&options)?)
-                } else {
-                    Err(Error::Damaged(damaged))
-                }
-            })?;
-            rustic.prune(&options, plan)?;
-            self.unmark_ambiguous_blobs()
-        })
+        // A lock protects only existing objects, so the test needs one. A full storage refuses it.
+        let refusal = self.attempt(|repository| {
+            repository.objects().delete(FILLER)?;
+            repository.attempt(|repository| repository.fill(0))?;
+            repository.objects().delete(FILLER)?;
+            repository.forget(forget)
+        })?;
+        if let Some(refusal) = refusal {
+            return Ok(Deletion::Refused(refusal));
+        }
+        let refusal = self.attempt(|repository| {
+            repository.require_room()?;
+            repository.collect_garbage(delay, MAX_REPACK_BYTES)
+        })?;
+        if refusal.is_some() {
+            self.run(|| self.make_room())?;
+        }
+        Ok(Deletion::Allowed)
+    }
+
+    fn make_room(&self) -> Result<(), Error> {
+        let packs = self.dispensable_packs()?;
+        packs.keys().try_for_each(|id| self.objects().delete(&key(FileType::Pack, id)))?;
+        let freed_bytes: u64 = packs.values().copied().map(u64::from).sum();
+        // The rounds correct the index, rewrite partly used packs in the new room, and delete their originals.
+        for repack_bytes in [0, MAX_REPACK_BYTES.min(freed_bytes / 2), 0] {
+            self.collect_garbage(Span::new(), repack_bytes)?;
+        }
+        self.require_room()
+    }
+
+    fn require_room(&self) -> Result<(), Error> {
+        self.fill(MIN_ROOM_BYTES)?;
+        self.objects().delete(FILLER)
+    }
+
+    /// Writes the filler. It is random, because file systems can compress.
+    fn fill(&self, bytes: usize) -> Result<(), Error> {
+        let mut content = vec![0; bytes];
+        SystemRandom::new()
+            .fill(&mut content)
+            .map_err(|_| Error::Files("cannot read random numbers".into()))?;
+        self.objects().put(FILLER, content.into())
+    }
+
+    fn collect_garbage(&self, delay: Span, repack_bytes: u64) -> Result<(), Error> {
+        let limit: LimitOption = format!("{repack_bytes}B").parse()?;
+        let options = PruneOptions::default().keep_delete(delay).max_repack(limit);
+        self.unmark_ambiguous_blobs()?;
+        let rustic = self.rustic()?;
+        // Planning fails after damage, and also if a backup ends at the same time.
+        let plan = rustic.prune_plan(&options).or_else(|_| {
+            let diagnosis = self.diagnose()?;
+            self.repair(&diagnosis)?;
+            let damaged: Vec<_> = diagnosis.damaged.iter().map(|(id, _)| id.to_hex().to_string()).collect();
+            if damaged.is_empty() { Ok(rustic.prune_plan(&options)?) } else { Err(Error::Damaged(damaged)) }
+        })?;
+        rustic.prune(&options, plan)?;
+        self.unmark_ambiguous_blobs()
     }
 
     /// Keeps both blobs in the index if a file has the same content as a tree, such as `{"nodes":[]}` for an empty

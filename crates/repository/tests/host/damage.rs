@@ -66,3 +66,16 @@ fn a_damaged_snapshot_file_or_cache_hides_no_other_snapshot() {
     assert!(site.check().contains(&damaged));
     site.prune(&[], DAY).unwrap();
 }
+
+#[test]
+fn a_check_reports_damage_that_it_cannot_repair() {
+    for how in [OVERWRITE, "rm $f"] {
+        let site = Site::new();
+        site.random_file("file", "1M");
+        site.save();
+        let name = damage(&site, DATA_PACK, how);
+        site.shell("mount --bind -o ro $REPO $REPO");
+        let findings = site.check();
+        assert!(findings.contains(&format!("{name} is ")) && findings.contains("Read-only"), "{findings}");
+    }
+}

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use repository::Error;
+use repository::{Deletion, Error};
 
-use crate::site::{DAY, Event, Site, hook};
+use crate::site::{DAY, Event, Site, hook, quiet};
 
 #[test]
 fn a_snapshot_that_pruning_has_missed_stays_restorable() {
@@ -62,4 +62,57 @@ fn a_file_with_the_content_of_a_tree_survives_pruning() {
     (0..3).for_each(|_| site.prune(&[&old], Duration::ZERO).unwrap());
     site.assert_restores(&id);
     site.restic("check --read-data");
+}
+
+fn with_small_folder() -> Site {
+    let site = Site::new();
+    site.shell("cp -a $REPO ../new; mount -t tmpfs -o size=50M tmpfs $REPO; cp -a ../new/* $REPO");
+    site
+}
+
+fn fill(site: &Site, room: &str) {
+    site.shell(&format!("cat /dev/zero >$REPO/other || truncate -s -{room} $REPO/other"));
+}
+
+#[test]
+fn a_full_folder_takes_backups_right_after_pruning() {
+    for room in ["0", "1M"] {
+        let site = with_small_folder();
+        site.random_file("kept", "1M");
+        site.random_file("file", "22M");
+        let old = site.save();
+        site.shell("rm file");
+        let kept = site.save();
+        fill(&site, room);
+        site.random_file("file", "20M");
+        assert!(matches!(site.try_save(quiet()), Err(Error::Storage { is_refusal: true, .. })));
+        assert!(site.prune(&[], DAY).unwrap_err().to_string().contains("free space"));
+        site.prune(&[&old], DAY).unwrap();
+        site.assert_restores(&site.save());
+        site.restore(&kept, "").unwrap();
+        site.restic("check --read-data");
+    }
+}
+
+#[test]
+fn a_full_folder_keeps_the_packs_of_unindexed_and_unreadable_snapshots() {
+    let site = with_small_folder();
+    site.random_file("file", "1M");
+    let id = site.save();
+    site.shell(
+        "cp -a $REPO/snapshots ..; rm -rf $REPO/index/* ../../cache; echo damage | tee $REPO/snapshots/*",
+    );
+    fill(&site, "0");
+    assert_eq!(site.prune(&[], DAY), Err(Error::Damaged(vec![id.clone()])));
+    site.shell("cp -a ../snapshots $REPO");
+    assert!(matches!(site.prune(&[], DAY), Err(Error::Storage { .. })));
+    site.assert_restores(&id);
+}
+
+#[test]
+fn a_folder_that_is_mounted_read_only_is_not_pruned() {
+    let site = with_small_folder();
+    let id = site.save();
+    site.shell("mount -o remount,ro $REPO");
+    assert!(matches!(site.open().prune(&[id], DAY, quiet()), Ok(Deletion::Refused(_))));
 }

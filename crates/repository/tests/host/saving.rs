@@ -128,7 +128,7 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         });
         let order = site.order();
         site.open().save(&order, killer.clone()).unwrap();
-        return site.open().prune(&order.parents, Duration::ZERO, killer).unwrap();
+        return site.open().prune(&order.parents, Duration::ZERO, killer).map(drop).unwrap();
     }
     let site = Site::new();
     site.random_file("constant", "9K");

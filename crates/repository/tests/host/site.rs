@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Access, Error, Folder, Observer, Repository, Save, Snapshot, Storage};
+use repository::{Access, Deletion, Error, Folder, Observer, Repository, Save, Snapshot, Storage};
 use tempfile::TempDir;
 
 use crate::snapshot::assert_equal;
@@ -148,7 +148,9 @@ impl Site {
     }
 
     pub fn prune(&self, forget: &[&str], keep: Duration) -> Result<(), Error> {
-        self.open().prune(&Vec::from_iter(forget.iter().map(|id| id.to_string())), keep, quiet())
+        self.open()
+            .prune(&Vec::from_iter(forget.iter().map(|id| id.to_string())), keep, quiet())
+            .map(|deletion| assert_eq!(deletion, Deletion::Allowed))
     }
 
     pub fn check(&self) -> String {

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Access, Error, Storage};
+use repository::{Access, Deletion, Error, Storage};
 use rustix::fs::{XattrFlags, setxattr};
 use storage::{ACCESS_KEY, BUCKET, DOMAIN, Fault, Proxy, REGION, SECRET_KEY, Server};
 
-use crate::site::{Event, PASSWORD, PATH, Site, folder, hook, quiet, run, s3};
+use crate::site::{DAY, Event, PASSWORD, PATH, Site, folder, hook, quiet, run, s3};
 use crate::snapshot::assert_equal;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -128,7 +128,7 @@ fn listings_of_garage_continue_after_the_first_page() {
 #[test]
 fn minio_corrects_a_wrong_clock() {
     if let Ok(url) = std::env::var("BUCKET_URL") {
-        return s3(&url, SECRET_KEY).probe().unwrap();
+        return assert_eq!(s3(&url, SECRET_KEY).probe(), Ok(Deletion::Allowed));
     }
     let server = Server::minio(LOCAL);
     let mut command = Command::new("faketime");
@@ -212,4 +212,63 @@ fn session(server: &Server, actions: &[&str]) -> Access {
 fn minio_accepts_session_tokens() {
     let server = Server::minio(LOCAL);
     session(&server, &["s3:*"]).probe().unwrap();
+}
+
+#[test]
+fn keys_of_minio_that_cannot_delete_or_write_do_all_the_rest() {
+    let server = Server::minio(LOCAL);
+    let site = Site::with(|_| session(&server, &["s3:GetObject", "s3:ListBucket", "s3:PutObject"]));
+    assert!(matches!(site.access.probe(), Ok(Deletion::Refused(_))));
+    site.random_file("file", "1M");
+    let old = [site.save()];
+    site.random_file("file", "1M");
+    let id = site.save();
+    let objects = || ["packs", "index", "snapshots"].map(|kind| site.restic(&format!("list {kind}")));
+    let before = objects();
+    let reader = Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
+    for user in [&site, &reader] {
+        assert!(matches!(user.open().prune(&[], DAY, quiet()), Ok(Deletion::Refused(_))));
+        assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
+        assert_eq!(user.access.unlock(PASSWORD).unwrap(), site.key);
+        assert_eq!(user.check(), "");
+        user.assert_restores(&id);
+    }
+    assert_eq!(objects(), before);
+}
+
+#[test]
+fn pruning_of_a_full_garage_can_stop_at_any_request() {
+    let server = Server::garage(LOCAL);
+    let proxy = Proxy::start(LOCAL, server.address);
+    let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
+    site.random_file("kept", "10K");
+    site.save();
+    let old = ["1K", "2K"].map(|size| {
+        site.random_file("file", size);
+        site.save()
+    });
+    site.shell("mv file ..");
+    let id = site.save();
+    let packs = || site.restic("list packs").lines().count();
+    let before = packs();
+    let full = Fault::Error { method: "PUT", status: 403, code: "QuotaExceeded", message: "" };
+    for requests in 1.. {
+        let repository = site.open();
+        let mut faults = vec![full; proxy.requests() + requests];
+        faults.extend([Fault::Status(300); 1000]);
+        proxy.inject(&faults);
+        let error = repository.prune(&old, DAY, quiet()).unwrap_err();
+        proxy.inject(&[]);
+        site.assert_restores(&id);
+        if error.to_string().contains("QuotaExceeded") {
+            break;
+        }
+    }
+    assert_eq!(packs(), before - 2);
+    site.restic(&format!("restore {id} --verify --target out"));
+    assert_eq!(site.check(), "");
+    site.shell("mv ../file .");
+    site.assert_restores(&site.save());
+    site.prune(&[], DAY).unwrap();
+    site.restic("check --read-data");
 }

@@ -71,11 +71,13 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
     match work.ok_or("the job has no work")? {
         Work::Unlock(may_create) => agent.report(Report::MasterKey(match access.unlock(&key) {
             Err(repository::Error::Missing) if may_create => {
-                access.probe().and_then(|()| access.create(&key))?
+                access.probe().and_then(|_| access.create(&key))?
             }
             unlocked => unlocked?,
         }))?,
-        Work::Probe(_) => open().and_then(|_| if is_read_only { Ok(()) } else { access.probe() })?,
+        Work::Probe(_) => {
+            open().and_then(|_| if is_read_only { Ok(()) } else { access.probe().map(drop) })?
+        }
         Work::List(_) => open()?.snapshots()?.into_iter().try_for_each(|it| agent.report(snapshot(it)))?,
         Work::Save(v1::backup_job::Save { folders, parents, tags, begun_unix_ms }) => {
             let folder = |it: Folder| repository::Folder {
@@ -110,7 +112,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             )?)))?;
         }
         Work::Forget(all) => open()?.forget(&all.ids)?,
-        Work::Prune(all) => open()?.prune(&all.ids, KEEP_UNUSED, agent.clone())?,
+        Work::Prune(all) => open()?.prune(&all.ids, KEEP_UNUSED, agent.clone()).map(drop)?,
         Work::Check(part) => {
             let damage = open()?.check(part % CHECKED_PARTS, CHECKED_PARTS, agent.clone())?;
             if !damage.is_empty() {
