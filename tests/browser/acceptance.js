@@ -20,7 +20,8 @@ const steps = {
       await wharf([...apply("healthy", "markup"), "--wait"]);
       await page.getByRole("link", { name: "payroll" }).waitFor();
       await wharf("job run -n shop report --wait");
-      await heading("Everything is fine").waitFor();
+      await heading("Some data has no backup").waitFor();
+      await page.getByText("Volumes without a backup: shop/orders.1").waitFor();
     });
   },
 

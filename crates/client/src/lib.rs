@@ -13,6 +13,7 @@ mod server_pool;
 
 pub mod amend;
 pub mod audit;
+pub mod backups;
 pub mod caller;
 pub mod deploy;
 pub mod exec_stream;

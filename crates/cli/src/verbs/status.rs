@@ -39,6 +39,11 @@ pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output)
         false => table(problems, &clock, output.width()),
     };
     print(&output.render(&views, text)?)?;
+    if found.stale.is_none()
+        && let Some(note) = client::backups::missing_note(client, namespace).await
+    {
+        eprint(&format!("{note}\n"));
+    }
     Ok(match found.problems.iter().map(|problem| problem.severity).max() {
         None => Code::Done,
         Some(Severity::Warning) => Code::Warnings,

@@ -22,6 +22,10 @@ const RECENT_SERVICES: usize = 10;
 
 pub async fn show(visit: Visit) -> Result<Page, Error> {
     let overview = overview::of_namespace(&mut visit.client(), visit.namespace()?.as_ref()).await?;
+    let unsaved = match overview.stale {
+        None => client::backups::missing_note(&mut visit.client(), visit.namespace()?.as_ref()).await,
+        Some(_) => None,
+    };
     let (jobs, mut services): (Vec<&Workload>, Vec<&Workload>) =
         overview.workloads.iter().partition(|found| found.mode.as_job().is_some());
     services.sort_by_key(|found| std::cmp::Reverse(found.deployed_at));
@@ -30,7 +34,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let body = html! {
         (widgets::heading("Overview", scope(&visit, &overview)))
         section #verdict .card {
-            (verdict(&overview))
+            (verdict(&overview, unsaved.as_deref()))
             @if !shown.is_empty() { (problems::list(shown, overview.now)) (pager) }
         }
         div #tiles .tiles {
@@ -63,7 +67,8 @@ fn scope(visit: &Visit, overview: &Overview) -> Markup {
     }
 }
 
-fn verdict(overview: &Overview) -> Markup {
+/// `unsaved` is the note about volumes without a backup.
+fn verdict(overview: &Overview, unsaved: Option<&str>) -> Markup {
     let number = overview.problems.len() as u64;
     let (tone, icon, words) = match overview.problems.iter().map(|problem| problem.severity).max() {
         Some(worst) => {
@@ -74,6 +79,9 @@ fn verdict(overview: &Overview) -> Markup {
                 format!("{} {verb} attention", count(number, "problem")),
             )
         }
+        None if overview.is_complete && unsaved.is_some() => {
+            (Tone::Warning, "M10 5v6M10 14.5v.1", "Some data has no backup".to_owned())
+        }
         None if overview.is_complete => (Tone::Good, "M5 10.5l3.5 3.5L15 7", "Everything is fine".to_owned()),
         None => (Tone::Busy, "M10 5v5l3 2", "Waiting for the reports of the nodes".to_owned()),
     };
@@ -82,6 +90,7 @@ fn verdict(overview: &Overview) -> Markup {
             svg.icon viewBox="0 0 20 20" aria-hidden="true" { path d=(icon) {} }
             div {
                 h2 aria-live="polite" { (words) }
+                @if let Some(note) = unsaved { p { (widgets::message(note)) } }
                 @if !overview.is_complete { p { "Not everything is known now, so there may be more problems." } }
                 @else if number == 0 { p { "No route, rollout, replica, job, node, disk or certificate needs attention." } }
             }

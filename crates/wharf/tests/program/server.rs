@@ -36,6 +36,8 @@ pub struct Script {
     pub routes: Vec<v1::ListRoutesResponse>,
     /// The same for overviews.
     pub overviews: Vec<v1::GetOverviewResponse>,
+    /// The same for backups.
+    pub backups: Vec<v1::GetBackupsResponse>,
 }
 
 /// A running server, until [`Fake::stop`].
@@ -363,7 +365,7 @@ impl v1::control_server::Control for Control {
     }
 
     async fn get_backups(&self, _: Request<v1::GetBackupsRequest>) -> Answer<v1::GetBackupsResponse> {
-        Err(Status::unimplemented(""))
+        next_answer(&mut self.script.lock().expect("the script").backups)
     }
 
     async fn change_backups(

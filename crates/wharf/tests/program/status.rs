@@ -54,3 +54,31 @@ fn an_older_server_is_an_error_and_not_a_healthy_cluster() {
     assert!(ended.code == 1 && ended.stderr.contains("too old to list problems"), "{ended:#?}");
     fake.stop();
 }
+
+#[test]
+fn volumes_without_a_backup_are_named_beside_the_unchanged_result() {
+    let item = |subject: &str, last_at_unix_ms, is_excluded| v1::get_backups_response::Item {
+        subject: subject.to_owned(),
+        last_at_unix_ms,
+        is_excluded,
+        ..Default::default()
+    };
+    let items = vec![
+        item("/state", None, false),
+        item("/volumes/shop/cache.1", None, true),
+        item("/volumes/shop/new.1", None, false),
+        item("/volumes/shop/old.1", Some(1), false),
+    ];
+    let off = v1::GetBackupsResponse { items, ..Default::default() };
+    let on = v1::GetBackupsResponse { location: Some("/mnt".to_owned()), ..off.clone() };
+    for (backups, note) in [
+        (vec![off], "Volumes without a backup: shop/new.1, shop/old.1. See `wharf backup setup --help`.\n"),
+        (vec![on], "Volumes without a backup: shop/new.1. See `wharf backup status`.\n"),
+        (Vec::new(), ""),
+    ] {
+        let fake = Fake::start(Script { overviews: vec![overview(&[], true)], backups, ..Script::default() });
+        let ended = wharf(&fake.socket(), &["status", "-o", "json"]);
+        assert_eq!((ended.code, ended.stdout.trim(), ended.stderr.as_str()), (0, "[]", note));
+        fake.stop();
+    }
+}
