@@ -21,9 +21,9 @@ const UNSTEADY: &str = "!futex,epoll_wait,epoll_pwait,madvise,sched_yield,clock_
 
 /// The limits for the start of one replica: the name of a [`Cost`], and its number.
 const LIMITS: [(&str, usize); 5] = [
-    ("system calls", 1_350),
-    ("netlink requests", 29),
-    ("netlink answers", 75),
+    ("system calls", 1_300),
+    ("netlink requests", 27),
+    ("netlink answers", 72),
     ("syncs", 7),
     ("processes", 3),
 ];
