@@ -27,6 +27,8 @@ export const DETAILS = [
   "/services/shop/db",
   "/jobs/shop/report",
   "/jobs/shop/report/logs",
+  "/volumes/shop/orders.1",
+  "/actions/backup?namespace=shop&name=orders.1",
   "/configs/shop/settings",
   "/nodes/host-1",
   "/actions/scale?namespace=shop&name=web&replicas=5",

@@ -8,7 +8,7 @@ use std::{process::Command, thread, time::Duration};
 use serde_json::{Value, json};
 use tests::{Cluster, cluster::output_of, curl::Response, dashboard::Dashboard, program, wait_for};
 
-use crate::one_machine::{ONE, TWO};
+use crate::one_machine::{ONE, TWO, images::start_with_busybox};
 
 const SOON: Duration = Duration::from_secs(60);
 const NAMESPACES: [&str; 2] = ["page", "shell"];
@@ -229,4 +229,52 @@ fn drain(scene: &Scene) {
     assert_eq!(state(), drained);
     scene.shell(&uncordon);
     assert_eq!(state(), None);
+}
+
+#[test]
+fn volumes_are_backed_up_and_restored_together_from_the_page_of_one() {
+    const PAGE: &str = "/volumes/default/data.1";
+    const LIST: &str = "/volumes/default/data.1/backups";
+    const DATA: &str = "namespace=default&name=data.1";
+    const DB: &str = "{apiVersion: wharf/v1, kind: Service, metadata: {name: db}, spec: {image: 'box:1', \
+        command: [/bin/sleep, '1000'], stopGrace: 0s, update: {minReady: 0s}, \
+        mounts: [{target: /data, volume: data}, {target: /log, volume: log}]}}";
+    let cluster = start_with_busybox();
+    let browser = Browser::new(Dashboard::at_socket(&cluster.socket()));
+    let shell = |script: &str| cluster.wharf(&["exec", "db", "--", "/bin/sh", "-c", script]);
+    let until = |path: &str, is_ready: fn(&str) -> bool| {
+        wait_for(path, SOON, || {
+            let page = browser.read(path, &[]);
+            if is_ready(&page) { Ok(()) } else { Err(page) }
+        })
+    };
+    assert_eq!(cluster.apply("db", DB).code, 0);
+    browser.read("/", &["Volumes without a backup: data.1, log.1."]);
+    browser.read(PAGE, &["No destination"]);
+    let [folder, key] = ["backups", "key"].map(|name| cluster.folder().join(name).display().to_string());
+    std::fs::create_dir(&folder).expect("a folder");
+    cluster.ok(&["backup", "setup", &folder, "--key", &key]);
+    assert!(!browser.read("/", &[]).contains("without a backup"));
+
+    assert_eq!(shell("echo saved >/data/x; echo saved >/log/x").code, 0);
+    assert_eq!(browser.act("backup", DATA, &[], "A backup of data.1"), "wharf backup now default/data.1");
+    until(PAGE, |page| !page.contains("Backup: "));
+    let list = browser.read(LIST, &["Restore"]);
+    assert!(!list.contains("deleted volume"), "{list}");
+    let newest = format!("{DATA}&backup={}", between(&list, "backup=", "\""));
+    assert_eq!(shell("echo later >/data/x; echo later >/log/x").code, 0);
+    browser.act("restore", &newest, &[], "log.1 returns as of");
+    wait_for("the restored files", SOON, || {
+        let read = shell("cat /data/x /log/x");
+        if read.stdout == "saved\nsaved\n" { Ok(()) } else { Err(read) }
+    });
+
+    let token = cluster.ok(&["token", "create", "guest", "--role", "viewer"]);
+    let viewer = Browser::new(Dashboard::with_token(token.trim()));
+    assert!([PAGE, LIST].iter().all(|path| !viewer.read(path, &[]).contains("/actions/")));
+
+    std::fs::rename(&folder, format!("{folder}.gone")).expect("the folder");
+    browser.act("backup", DATA, &[], "A backup of data.1");
+    until(PAGE, |page| page.contains("Backup: failed"));
+    cluster.end();
 }

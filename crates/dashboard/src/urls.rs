@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use model::ServiceKey;
+use model::{ServiceKey, VolumeKey};
 
 /// The page of a service. Tabs append `/logs`, `/history` or `/events`.
 pub fn service(key: &ServiceKey) -> String {
@@ -11,6 +11,10 @@ pub fn service(key: &ServiceKey) -> String {
 
 pub fn job(key: &ServiceKey) -> String {
     format!("/jobs/{}/{}", key.namespace, key.name)
+}
+
+pub fn volume(key: &VolumeKey) -> String {
+    format!("/volumes/{}/{}.{}", key.namespace, key.name, key.slot)
 }
 
 pub fn node(name: &str) -> String {

@@ -7,7 +7,7 @@ use axum::{
     http::{StatusCode, request::Parts},
 };
 use client::{Client, Error};
-use model::{Name, ServiceKey};
+use model::{BackupSubject, Name, ServiceKey, VolumeKey};
 use proto::v1::Reason;
 
 use crate::{session::Session, urls};
@@ -86,6 +86,14 @@ impl Visit {
 
 fn name(text: &str) -> Result<Name, Error> {
     Name::new(text).map_err(|error| invalid(error.to_string()))
+}
+
+/// Reads the key of a volume. `name` includes the slot: `data.1`.
+pub fn volume_key(namespace: &str, name: &str) -> Result<VolumeKey, Error> {
+    match format!("/volumes/{namespace}/{name}").parse() {
+        Ok(BackupSubject::Volume(key)) => Ok(key),
+        _ => Err(invalid("a volume needs a namespace, and a name with a slot, such as data.1")),
+    }
 }
 
 /// Returns the error for a URL that is not valid.

@@ -2,10 +2,10 @@
 
 use client::status::{NodeView, ServiceView};
 use maud::{Markup, html};
-use model::{RevisionNumber, Run};
+use model::{RevisionNumber, Run, VolumeKey};
 use trust::permissions::Permission;
 
-use super::verb::{NodeVerb, ServiceVerb, is_undo_target};
+use super::verb::{NodeVerb, ServiceVerb, VolumeVerb, is_undo_target};
 use crate::{session::Session, urls};
 
 /// Returns the buttons in the header of a service or job.
@@ -46,6 +46,27 @@ pub fn of_node(session: &Session, found: &NodeView) -> Markup {
             }
         }
     }
+}
+
+pub fn back_up(session: &Session, key: &VolumeKey) -> Markup {
+    let url = volume_url("backup", key, "");
+    html! { @if VolumeVerb::Backup.is_allowed(session, &key.namespace) { a.button href=(url) { "Back up now" } } }
+}
+
+pub fn restore(session: &Session, key: &VolumeKey, backup: &str) -> Markup {
+    html! {
+        @if VolumeVerb::Restore.is_allowed(session, &key.namespace) {
+            a.button.small href=(volume_url("restore", key, backup)) { "Restore" span.unseen { (format!(" {backup:.8}")) } }
+        }
+    }
+}
+
+fn volume_url(verb: &str, key: &VolumeKey, backup: &str) -> String {
+    let name = format!("{}.{}", key.name, key.slot);
+    urls::with_query(
+        &path(verb),
+        [("namespace", key.namespace.as_str()), ("name", &name), ("backup", backup)],
+    )
 }
 
 fn url(

@@ -24,8 +24,13 @@ pub(super) fn page(
     let command = plan.map(|plan| fingerprint(plan.command())).unwrap_or_default();
     // The number only has to differ from those of other forms.
     let number = RandomState::new().hash_one(()).to_string();
-    let objects =
-        [("namespace", &input.namespace), ("name", &input.name), ("node", &input.node), ("run", &input.run)];
+    let objects = [
+        ("namespace", &input.namespace),
+        ("name", &input.name),
+        ("node", &input.node),
+        ("run", &input.run),
+        ("backup", &input.backup),
+    ];
     let objects = objects.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
     let shown = [("state", &proposal.state), ("command", &command), ("form", &number)];
     let look = if plan.is_ok_and(|plan| plan.effect.warnings.is_empty()) { "primary" } else { "danger" };

@@ -11,6 +11,7 @@ mod verb;
 mod effects;
 mod node;
 mod service;
+mod volume;
 
 mod form;
 mod once;
@@ -22,7 +23,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-pub use buttons::{cancel, of_node, of_service, undo_to};
+pub use buttons::{back_up, cancel, of_node, of_service, restore, undo_to};
 use client::Error;
 use maud::{Markup, html};
 use model::{Name, ServiceKey};
@@ -37,7 +38,7 @@ use self::{
 };
 use crate::{
     page::{Page, page},
-    visit::{Visit, invalid, not_found},
+    visit::{Visit, invalid, not_found, volume_key},
     widgets::{self, Tone},
 };
 
@@ -145,6 +146,11 @@ async fn propose(visit: &Visit, input: &Input) -> Result<(Proposal, bool), Error
             let key = ServiceKey { namespace: name(&input.namespace)?, name: name(&input.name)? };
             let is_allowed = session.may(Permission::WriteServices, Some(&key.namespace));
             Ok((service::propose(client, verb, &key, input).await?, is_allowed))
+        }
+        Verb::Volume(verb) => {
+            let namespace = input.namespace.as_deref().unwrap_or_default();
+            let key = volume_key(namespace, input.name.as_deref().unwrap_or_default())?;
+            Ok((volume::propose(client, verb, &key, input).await?, verb.is_allowed(session, &key.namespace)))
         }
         Verb::Node(verb) => {
             Ok((node::propose(client, verb, input).await?, session.may(Permission::ManageNodes, None)))

@@ -24,6 +24,7 @@ pub(super) struct Input {
     pub(super) to: Option<String>,
     pub(super) full: Option<String>,
     pub(super) run: Option<String>,
+    pub(super) backup: Option<String>,
     /// In minutes.
     pub(super) deadline: Option<String>,
     pub(super) reason: Option<String>,
@@ -72,6 +73,8 @@ pub(super) enum Request {
     StartRun(v1::ServiceKey),
     CancelRun(v1::CancelRunRequest),
     ChangeNode(v1::ChangeNodeRequest),
+    ChangeBackups(v1::ChangeBackupsRequest),
+    Restore(v1::RestoreBackupsRequest),
 }
 
 impl Request {
@@ -99,6 +102,8 @@ impl Request {
             }
             Request::CancelRun(request) => client.cancel_run(request).await.map(drop)?,
             Request::ChangeNode(request) => client.change_node(request).await.map(drop)?,
+            Request::ChangeBackups(request) => client.change_backups(request).await.map(drop)?,
+            Request::Restore(request) => client.restore_backups(request).await.map(drop)?,
         }
         Ok(())
     }

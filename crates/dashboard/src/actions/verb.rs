@@ -3,14 +3,18 @@
 //! These rules only decide about buttons and explanations. The server decides about each request.
 
 use client::status::{NodeView, ServiceView};
-use model::{Mode, Overlap, RevisionNumber, RevisionStatus, RolloutPhase, Scheduling, Trigger};
+use model::{Mode, Name, Overlap, RevisionNumber, RevisionStatus, RolloutPhase, Scheduling, Trigger};
 use serde::Deserialize;
+use trust::permissions::Permission;
+
+use crate::session::Session;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Verb {
     Service(ServiceVerb),
     Node(NodeVerb),
+    Volume(VolumeVerb),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -32,6 +36,20 @@ pub(super) enum ServiceVerb {
 pub(super) enum NodeVerb {
     Drain,
     Uncordon,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum VolumeVerb {
+    Backup,
+    Restore,
+}
+
+impl VolumeVerb {
+    pub(super) fn is_allowed(self, session: &Session, namespace: &Name) -> bool {
+        let may = |permission| session.may(permission, Some(namespace));
+        may(Permission::WriteServices) && (self == VolumeVerb::Backup || may(Permission::Exec))
+    }
 }
 
 impl ServiceVerb {

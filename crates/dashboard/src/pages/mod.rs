@@ -9,6 +9,7 @@ mod logs;
 pub(crate) mod service;
 
 mod audit;
+mod backups;
 mod configs;
 mod events;
 mod images;
@@ -32,6 +33,8 @@ pub fn router() -> Router {
         .route("/jobs", page(workloads::jobs))
         .route("/routes", page(routes::show))
         .route("/volumes", page(volumes::show))
+        .route("/volumes/{namespace}/{name}", page(backups::show))
+        .route("/volumes/{namespace}/{name}/backups", page(backups::list))
         .route("/configs", page(configs::list))
         .route("/configs/{namespace}/{name}", page(configs::show))
         .route("/images", page(images::show))

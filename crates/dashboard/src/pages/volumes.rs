@@ -10,6 +10,7 @@ use model::{Name, ServiceKey, TransferPhase, VolumeKey};
 use crate::{
     layout::Section,
     page::Page,
+    urls,
     visit::Visit,
     widgets::{self, Tone},
 };
@@ -43,7 +44,7 @@ pub fn table<'a>(volumes: impl IntoIterator<Item = &'a VolumeView>) -> Markup {
         let key = &found.volume.key;
         let user = |name| Some(ServiceKey { namespace: key.namespace.clone(), name: Name::new(name).ok()? });
         [
-            html! { strong { (key) } @if let Some(at) = found.expires_at { small { "preview, expires " (widgets::time(at)) } } },
+            html! { a href=(urls::volume(key)) { strong { (key) } } @if let Some(at) = found.expires_at { small { "preview, expires " (widgets::time(at)) } } },
             if found.is_on_removed_node() {
                 html! { "a removed node" }
             } else {
