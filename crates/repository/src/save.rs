@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use rustic_core::FileType;
 use rustic_core::jiff::{Timestamp, tz::TimeZone};
 use rustic_core::repofile::SnapshotFile;
-use volumes::{SETTLING_TIME, Writers};
+use volumes::{Destination, SETTLING_TIME, Writers};
 
 use crate::access::Repository;
 use crate::error::Error;
@@ -32,10 +32,8 @@ use crate::snapshot::{HOST, Snapshot};
 use live::Live;
 use upload::{Round, Upload};
 
-/// The limit for rounds of uploads, and for passes before the freeze.
+/// The limit for rounds of uploads.
 const MAX_ROUNDS: usize = 5;
-/// A pass of this duration is not repeated.
-const SHORT_PASS: Duration = Duration::from_millis(200);
 
 /// A directory to save.
 #[derive(Clone, Debug)]
@@ -64,6 +62,8 @@ struct Saving<'a> {
     folders: Vec<Live>,
     parents: Vec<String>,
     added_bytes: u64,
+    observer: Arc<dyn Observer>,
+    frozen_at: Instant,
 }
 
 impl Repository {
@@ -74,15 +74,18 @@ impl Repository {
         self.objects().progress.report_to(observer.clone());
         let open = |folder| Live::open(folder, self.objects().progress.clone());
         let folders = sorted(&save.folders)?.into_iter().map(open).collect::<Result<_, _>>()?;
-        let mut saving = Saving { repository: &self, folders, parents: save.parents.clone(), added_bytes: 0 };
+        let mut saving = Saving {
+            repository: &self,
+            folders,
+            parents: save.parents.clone(),
+            added_bytes: 0,
+            observer,
+            frozen_at: begun,
+        };
         self.run(|| {
             let index = saving.upload_settled()?;
-            saving.stage_running()?;
-            observer.freeze().map_err(Error::Freeze)?;
-            let time_ms = save.begun_unix_ms.saturating_add(begun.elapsed().as_millis() as u64);
-            let staged = saving.list(Writers::Stopped).and_then(|()| saving.stage(Writers::Stopped));
-            // A freeze that has ended early explains the errors of the pass as well.
-            observer.thaw().map_err(Error::Freeze).and(staged)?;
+            volumes::capture(&mut saving)?;
+            let time_ms = save.begun_unix_ms.saturating_add((saving.frozen_at - begun).as_millis() as u64);
             let mut file = saving.upload(index, Round::Final)?;
             let time = Timestamp::from_millisecond(time_ms as i64)
                 .map_err(|error| Error::Invalid(error.to_string()))?;
@@ -102,6 +105,25 @@ impl Repository {
         let (id, content) = written.pop().ok_or(Error::Incomplete)?;
         self.objects().put(&key(FileType::Snapshot, &id), content)?;
         Ok(Snapshot::new(id, file))
+    }
+}
+
+impl Destination for Saving<'_> {
+    type Error = Error;
+
+    fn pass(&mut self, writers: Writers) -> Result<Duration, Error> {
+        self.list(writers)?;
+        self.folders.iter_mut().map(|folder| folder.stage(writers)).sum()
+    }
+
+    fn freeze(&mut self) -> Result<(), Error> {
+        self.observer.freeze().map_err(Error::Freeze)?;
+        self.frozen_at = Instant::now();
+        Ok(())
+    }
+
+    fn thaw(&mut self) -> Result<(), Error> {
+        self.observer.thaw().map_err(Error::Freeze)
     }
 }
 
@@ -144,28 +166,8 @@ impl Saving<'_> {
         self.repository.objects().status().map(|()| index)
     }
 
-    /// Repeats passes while they become shorter, which shortens the freeze.
-    fn stage_running(&mut self) -> Result<(), Error> {
-        let mut before = Duration::MAX;
-        for pass in 0..MAX_ROUNDS {
-            if pass > 0 {
-                self.list(Writers::Running)?;
-            }
-            let duration = self.stage(Writers::Running)?;
-            if duration <= SHORT_PASS || duration >= before / 4 * 3 {
-                break;
-            }
-            before = duration;
-        }
-        Ok(())
-    }
-
     fn list(&mut self, writers: Writers) -> Result<(), Error> {
         self.folders.iter_mut().try_for_each(|folder| folder.list(writers))
-    }
-
-    fn stage(&mut self, writers: Writers) -> Result<Duration, Error> {
-        self.folders.iter_mut().map(|folder| folder.stage(writers)).sum()
     }
 
     fn upload(&mut self, index: Indexed, round: Round) -> Result<SnapshotFile, Error> {

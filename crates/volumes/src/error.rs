@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use volume_archive::WriteError;
@@ -33,6 +34,13 @@ pub enum Error {
         path.display()
     )]
     StillChanging { path: PathBuf },
+    #[error(
+        "the service writes so much that it would be interrupted for about {} s, and the limit is {} s; try again when \
+         it writes less, or stop it with `wharf scale SERVICE 0 --wait` first",
+        interruption.as_secs(),
+        limit.as_secs()
+    )]
+    TooBusy { interruption: Duration, limit: Duration },
     #[error("{} is not empty; archives are only restored into new volumes", path.display())]
     NotEmpty { path: PathBuf },
     /// Callers add advice, which depends on the purpose of the copy.

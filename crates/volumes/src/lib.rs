@@ -3,8 +3,8 @@
 //! This crate knows directories and Linux, and nothing of clusters, services or the network. All functions block; async
 //! callers use a blocking thread.
 //!
-//! A volume moves to another node while its service runs: [`Copying::pass`] repeats until a pass is cheap, then the
-//! service stops, and a final pass copies the last changes. The header of `copying` explains why nothing is missed.
+//! Moves and backups read a volume in passes while its service runs, and finish while it is stopped or frozen: see
+//! [`capture()`]. The header of `copying` explains why no change is missed.
 //!
 //! Containers control the content of a volume, and may change it at any time. So all paths below a volume go through
 //! `tree`, and nothing outside of a volume is read or written.
@@ -16,6 +16,7 @@
 
 mod store;
 
+mod capture;
 mod copying;
 mod local;
 mod source;
@@ -31,6 +32,7 @@ mod target;
 mod tree;
 
 pub use archive::{restore_archive, write_archive};
+pub use capture::{Destination, MAX_FREEZE, Passes, capture};
 pub use copying::{Copying, PassReport, Progress};
 pub use error::Error;
 pub use local::{LocalVolume, SETTLING_TIME};

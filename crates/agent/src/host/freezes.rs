@@ -1,17 +1,15 @@
 //! Freezes the containers that use a copy, and tells probes about it.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, time::Instant};
 
 use agent_core::ContainerId;
-use model::{CopyId, ReplicaId};
+use model::{CopyId, ReplicaId, VolumeKey};
 use parking_lot::{Mutex, MutexGuard};
 use runtime::{Freeze, FreezeError};
 use tokio::{sync::watch, time::timeout};
+use volumes::MAX_FREEZE;
 
-use super::{Host, runtime_id};
-
-/// The longest time for which a replica is frozen.
-pub(crate) const MAX_FREEZE: Duration = Duration::from_secs(60);
+use super::{CopyLock, Host, runtime_id};
 
 /// The freezes of each replica that has had one.
 #[derive(Debug, Default)]
@@ -37,10 +35,28 @@ struct Announcement<'a> {
 /// Frozen containers, which thaw when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Frozen<'a> {
-    pub(crate) freeze: Freeze,
+    freeze: Freeze,
     /// Dropped after the freeze.
     _announcement: Announcement<'a>,
     _turn: MutexGuard<'a, ()>,
+    _no_starts: Vec<CopyLock<'a>>,
+    copies: &'a [(VolumeKey, CopyId)],
+    begun: Instant,
+}
+
+impl Frozen<'_> {
+    /// Lets the containers continue. Fails if they did not stay frozen until now.
+    pub(crate) fn thaw(self) -> Result<(), FreezeError> {
+        self.freeze.check()?;
+        if self.begun.elapsed() > MAX_FREEZE {
+            return Err(FreezeError::Expired(MAX_FREEZE));
+        }
+        if let Some((volume, _)) = self.copies.first() {
+            let frozen_ms = self.begun.elapsed().as_millis();
+            tracing::info!(%volume, frozen_ms, "a replica was frozen for a backup");
+        }
+        Ok(())
+    }
 }
 
 impl Host {
@@ -53,13 +69,25 @@ impl Host {
             .try_for_each(|id| self.runtime.set_paused(&id, is_paused))
     }
 
-    /// Freezes all running containers with these copies, after other freezes have ended. The caller holds
-    /// [`Host::lock_exclusively`].
-    pub(crate) fn freeze_users(&self, ids: &[CopyId]) -> Result<Frozen<'_>, FreezeError> {
+    /// Freezes all running containers with these copies, and keeps others from starting. Waits for starts that are under
+    /// way, and for other freezes.
+    pub(crate) fn freeze_users<'a, E: From<volumes::Error> + From<FreezeError>>(
+        &'a self,
+        copies: &'a [(VolumeKey, CopyId)],
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Frozen<'a>, E> {
+        let deadline = Instant::now() + MAX_FREEZE;
+        let lock = |(key, id): &(VolumeKey, CopyId)| loop {
+            match self.lock_exclusively(key, *id) {
+                Err(volumes::Error::Busy { .. }) if Instant::now() < deadline && !is_cancelled() => {}
+                locked => return locked,
+            }
+        };
+        let no_starts = copies.iter().map(lock).collect::<Result<_, _>>()?;
         let turn = self.freezes.turn.lock();
         let mut containers = Vec::new();
-        for id in ids {
-            containers.extend(self.containers_with(*id)?);
+        for (_, id) in copies {
+            containers.extend(self.containers_with(*id).map_err(FreezeError::from)?);
         }
         containers.sort();
         containers.dedup();
@@ -69,6 +97,9 @@ impl Host {
             freeze: self.runtime.freeze(&containers, MAX_FREEZE)?,
             _announcement: announcement,
             _turn: turn,
+            _no_starts: no_starts,
+            copies,
+            begun: Instant::now(),
         })
     }
 }

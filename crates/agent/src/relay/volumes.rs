@@ -1,6 +1,6 @@
 //! Relay streams for backups and restores of volumes.
 
-pub(super) mod backup;
+mod backup;
 
 use std::io::{self, Write};
 

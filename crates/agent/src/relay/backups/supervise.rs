@@ -16,7 +16,7 @@ use proto::v1::{self, backup_job::Work, backup_report::Report};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{Job, StreamError, worker};
-use crate::relay::volumes::{backup::Backup, write_list};
+use crate::relay::volumes::write_list;
 
 const MAX_SILENCE: Duration = Duration::from_secs(600);
 /// Enough for the index of many terabytes, and for millions of files.
@@ -55,7 +55,7 @@ impl Job {
         mut socket: &UnixStream,
         copies: &[(VolumeKey, CopyId)],
     ) -> Result<(), StreamError> {
-        let (host, is_cancelled, mut freeze) = (&self.host, &|| self.output.is_closed(), None);
+        let mut frozen = None;
         loop {
             self.wait_for_report(child, socket)?;
             let Ok(v1::BackupReport { report: Some(report) }) = worker::receive(socket) else {
@@ -63,24 +63,18 @@ impl Job {
             };
             match report {
                 Report::Freeze(true) if !copies.is_empty() => {
-                    let locks = copies
-                        .iter()
-                        .map(|(key, id)| Backup { host, key, id: *id, is_cancelled }.lock_exclusively());
-                    let no_starts = locks.collect::<Result<Vec<_>, _>>()?;
-                    let frozen = host.freeze_users(&Vec::from_iter(copies.iter().map(|(_, id)| *id)))?;
-                    freeze = Some((frozen, no_starts, Instant::now()));
+                    frozen =
+                        Some(self.host.freeze_users::<StreamError>(copies, &|| self.output.is_closed())?);
                     socket.write_all(&[0])?;
                 }
                 Report::Freeze(_) => {
-                    if let Some((frozen, _no_starts, begun)) = freeze.take() {
-                        frozen.freeze.check()?;
-                        let frozen_ms = begun.elapsed().as_millis();
-                        tracing::info!(volume = %copies[0].0, frozen_ms, "a replica was frozen for a backup");
+                    if let Some(frozen) = frozen.take() {
+                        frozen.thaw()?;
                     }
                     socket.write_all(&[0])?;
                 }
                 // A slow leader must not prolong the freeze.
-                Report::Progress(_) if freeze.is_some() => {}
+                Report::Progress(_) if frozen.is_some() => {}
                 Report::Files(list) => write_list(&list, &self.output)?,
                 Report::Error(message) => return Err(StreamError::Failed(message)),
                 Report::Progress(_) | Report::MasterKey(_) | Report::Snapshot(_) | Report::Skipped(_) => {

@@ -11,13 +11,9 @@ use std::{
 
 use model::{CopyId, VolumeKey};
 use runtime::FreezeError;
-use volumes::{Compression, Copying, LocalVolume, Temporary, Watched, Writers};
+use volumes::{Compression, Copying, Destination, LocalVolume, MAX_FREEZE, Temporary, Watched, Writers};
 
-use crate::host::{CopyLock, Host, freezes::MAX_FREEZE};
-
-/// After a pass that takes no longer, another one would not shorten the freeze noticeably.
-const SHORT_PASS: Duration = Duration::from_millis(100);
-const MAX_PASSES: u32 = 6;
+use crate::host::{CopyLock, Host, freezes::Frozen};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
@@ -27,13 +23,6 @@ pub(super) enum Error {
          backup needs no space"
     )]
     NoRoom { shortage: String },
-    #[error(
-        "the service changes so much that it would be frozen for about {} s, and the limit is {} s; try again when it \
-         writes less, or stop it with `wharf scale SERVICE 0 --wait` first",
-        .0.as_secs(),
-        MAX_FREEZE.as_secs()
-    )]
-    TooBusy(Duration),
     #[error("the replica did not stay frozen for the last changes; try again when it runs, or has stopped")]
     Freeze(#[from] FreezeError),
     #[error("a replica has started with the volume while it was read; try again")]
@@ -42,14 +31,14 @@ pub(super) enum Error {
     Volume(#[from] volumes::Error),
 }
 
-pub(crate) struct Backup<'a> {
-    pub(crate) host: &'a Host,
-    pub(crate) key: &'a VolumeKey,
-    pub(crate) id: CopyId,
-    pub(crate) is_cancelled: &'a (dyn Fn() -> bool + Sync),
+pub(super) struct Backup<'a> {
+    pub(super) host: &'a Host,
+    pub(super) key: &'a VolumeKey,
+    pub(super) id: CopyId,
+    pub(super) is_cancelled: &'a (dyn Fn() -> bool + Sync),
 }
 
-impl<'a> Backup<'a> {
+impl Backup<'_> {
     pub(super) fn write(&self, output: impl Write) -> Result<(), Error> {
         let (source, lock) = self.host.lock_for_reading(self.key, self.id)?;
         if !self.host.uses_copy(self.id) {
@@ -76,51 +65,42 @@ impl<'a> Backup<'a> {
     /// Returns a copy with the files of one moment.
     fn snapshot(&self, directory: &LocalVolume) -> Result<Temporary, Error> {
         let snapshot = self.host.create_temporary_copy()?;
-        let source = Watched { source: directory, watch: &|_| self.check() };
-        let mut copying = Copying::temporary(&snapshot)?;
-        let mut last = Duration::MAX;
-        for _ in 0..MAX_PASSES {
-            let before = std::mem::replace(&mut last, copying.pass(&source, Writers::Running)?.duration);
-            if last <= SHORT_PASS || last >= before / 4 * 3 {
-                break;
-            }
-        }
-        if last > MAX_FREEZE {
-            return Err(Error::TooBusy(last));
-        }
-        let _no_starts = self.lock_exclusively()?;
-        let frozen = self.host.freeze_users(&[self.id])?;
+        let copying = Copying::temporary(&snapshot)?;
+        let copies = &[(self.key.clone(), self.id)];
+        volumes::capture(&mut Snapshot { backup: self, copies, directory, copying, frozen: None })?;
+        Ok(snapshot)
+    }
+}
+
+/// A temporary copy as the destination of a capture.
+struct Snapshot<'a> {
+    backup: &'a Backup<'a>,
+    copies: &'a [(VolumeKey, CopyId)],
+    directory: &'a LocalVolume,
+    copying: Copying,
+    frozen: Option<Frozen<'a>>,
+}
+
+impl Destination for Snapshot<'_> {
+    type Error = Error;
+
+    fn pass(&mut self, writers: Writers) -> Result<Duration, Error> {
         let begun = Instant::now();
-        let watch =
-            |_| if begun.elapsed() > MAX_FREEZE { Err(volumes::Error::Cancelled) } else { self.check() };
-        let copied = copying.pass(&Watched { source: directory, watch: &watch }, Writers::Stopped);
-        // A freeze that has ended early explains the errors of the pass as well.
-        frozen.freeze.check()?;
-        drop(frozen);
-        let frozen_ms = begun.elapsed().as_millis();
-        tracing::info!(volume = %self.key, frozen_ms, "a replica was frozen for a backup");
-        match copied {
-            Ok(_) => Ok(snapshot),
-            Err(volumes::Error::Cancelled) if !(self.is_cancelled)() => {
-                Err(FreezeError::Expired(MAX_FREEZE).into())
-            }
-            Err(error) => Err(error.into()),
-        }
+        let is_cancelled = self.backup.is_cancelled;
+        let watch = |_| {
+            let has_expired = writers == Writers::Stopped && begun.elapsed() > MAX_FREEZE;
+            if has_expired || is_cancelled() { Err(volumes::Error::Cancelled) } else { Ok(()) }
+        };
+        Ok(self.copying.pass(&Watched { source: self.directory, watch: &watch }, writers)?.duration)
     }
 
-    /// Waits for starts of containers, and for the freezes of other backups.
-    pub(crate) fn lock_exclusively(&self) -> Result<CopyLock<'a>, volumes::Error> {
-        let begun = Instant::now();
-        loop {
-            match self.host.lock_exclusively(self.key, self.id) {
-                Err(volumes::Error::Busy { .. }) if begun.elapsed() < MAX_FREEZE => self.check()?,
-                locked => return locked,
-            }
-        }
+    fn freeze(&mut self) -> Result<(), Error> {
+        self.frozen = Some(self.backup.host.freeze_users::<Error>(self.copies, self.backup.is_cancelled)?);
+        Ok(())
     }
 
-    fn check(&self) -> Result<(), volumes::Error> {
-        if (self.is_cancelled)() { Err(volumes::Error::Cancelled) } else { Ok(()) }
+    fn thaw(&mut self) -> Result<(), Error> {
+        Ok(self.frozen.take().map_or(Ok(()), Frozen::thaw)?)
     }
 }
 

@@ -4,12 +4,8 @@ use std::time::{Duration, Instant};
 
 use error_chain::chain;
 use model::{CopyState, Transfer};
-use volumes::{Error, Writers};
+use volumes::{Error, Passes, Writers};
 
-/// A pass that takes no longer is cheap enough to be repeated while the service is stopped.
-const SHORT_PASS: Duration = Duration::from_secs(3);
-/// A service that writes a lot never has a short pass. After this many, another one would not help.
-const MAX_PASSES: u32 = 5;
 /// The service is not stopped if the last pass would take longer, because the transfer would fail.
 const LONGEST_LAST_PASS: Duration = Duration::from_secs(Transfer::MAX_SWITCH.0 / 2_000);
 /// The interval of passes while the leader waits, for example for the end of a rollout.
@@ -39,27 +35,21 @@ pub(super) struct Attempt {
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    passes: u32,
+    passes: Passes,
     /// The kind of the passes that fail, and since when.
     failing: Option<(Writers, Instant)>,
 }
 
 impl Pace {
     pub(super) fn succeeded(&mut self, writers: Writers, duration: Duration) -> Next {
-        (self.passes, self.failing) = (self.passes + 1, None);
+        self.failing = None;
         let (state, wait) = match writers {
             Writers::Stopped => (CopyState::Complete, Duration::MAX),
-            Writers::Running if duration <= SHORT_PASS => (CopyState::NearlyComplete, IDLE_INTERVAL),
-            Writers::Running if self.passes < MAX_PASSES => (CopyState::Copying, Duration::ZERO),
-            Writers::Running if duration <= LONGEST_LAST_PASS => (CopyState::NearlyComplete, IDLE_INTERVAL),
-            Writers::Running => {
-                let seconds = duration.as_secs();
-                let problem = format!(
-                    "the service writes so much that a pass still takes {seconds} s; try again when it writes less, \
-                     or stop it first"
-                );
-                return Next::Fail { problem };
-            }
+            Writers::Running => match self.passes.next(duration, duration, LONGEST_LAST_PASS) {
+                Ok(Writers::Running) => (CopyState::Copying, Duration::ZERO),
+                Ok(Writers::Stopped) => (CopyState::NearlyComplete, IDLE_INTERVAL),
+                Err(error) => return Next::Fail { problem: chain(&error) },
+            },
         };
         Next::Continue { state, problem: None, wait }
     }
@@ -139,6 +129,6 @@ mod tests {
     fn a_service_that_writes_too_much_fails_the_copy() {
         let mut pace = Pace::default();
         let fails = |_| matches!(pace.succeeded(Running, LONGEST_LAST_PASS * 2), Next::Fail { .. });
-        assert_eq!((0..MAX_PASSES).map(fails).collect::<Vec<_>>(), [false, false, false, false, true]);
+        assert_eq!((0..5).map(fails).collect::<Vec<_>>(), [false, false, false, false, true]);
     }
 }
