@@ -43,6 +43,8 @@ pub struct Folder {
     pub directory: PathBuf,
     /// An empty directory for this folder alone, which the caller removes. Reflinks need it on the same file system.
     pub staging: PathBuf,
+    /// See [`volumes::LocalVolume::with_record`].
+    pub record: Option<PathBuf>,
 }
 
 /// The order for one snapshot.

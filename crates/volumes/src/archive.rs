@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use rustix::fs::OFlags;
 use tarball::{Members, Rules};
 use volume_archive::entry::{Attributes, Entry, Kind, Time, Version};
 use volume_archive::read::{ArchiveError, Member, decompress, next_member};
@@ -31,7 +30,7 @@ pub fn write_archive(
     let holes = if directory.is_part() { Holes::AsZeros } else { Holes::Kept };
     volume_archive::write(&tree.shown(b""), holes, compression, output, |archive| {
         let mut add = |entry: &Entry| {
-            let file = if entry.kind == Kind::File { tree.file(&entry.path, OFlags::RDONLY)? } else { None };
+            let file = if entry.kind == Kind::File { directory.file(&entry.path)? } else { None };
             match archive.add(entry, file) {
                 Err(WriteError::Changed { .. }) if writers == Writers::Running => Ok(()),
                 added => Ok(added?),

@@ -57,6 +57,7 @@ use volume_archive::entry::Entry;
 
 use crate::checks::check_entry;
 use crate::error::{At, Error};
+use crate::local::RECORD;
 use crate::source::{Source, Writers};
 use crate::store::Temporary;
 use crate::target::Target;
@@ -164,7 +165,8 @@ impl Copying {
         self.arrange(&listing, &changed)?;
         let mut jobs = Vec::new();
         for job in jobs::plan(&listing, &changed) {
-            if self.tries_reflinks && job.size() > 0 {
+            // The record can be on another file system, whose refusal says nothing about the other files.
+            if self.tries_reflinks && job.size() > 0 && job.entry().path != RECORD.as_bytes() {
                 // Even a failed attempt empties the target's file.
                 hashes.remove(&job.entry().path);
                 if self.reflink(source, writers, &job)? {

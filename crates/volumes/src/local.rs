@@ -29,6 +29,9 @@ const MESSAGE_BYTES: usize = 512 << 10;
 /// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The name under which the record of a copy travels among its files (see `store::supply`).
+pub(crate) const RECORD: &str = ".wharf-supplied";
+
 /// The directory of a volume on this host, as the source of a copy or an archive.
 #[derive(Debug)]
 pub struct LocalVolume {
@@ -36,22 +39,44 @@ pub struct LocalVolume {
     /// The path of the part that is listed.
     top: Vec<u8>,
     is_part: bool,
+    record: Option<PathBuf>,
 }
 
 impl LocalVolume {
     pub fn open(path: &Path) -> Result<LocalVolume, Error> {
-        Ok(LocalVolume { tree: Tree::open(path)?, top: Vec::new(), is_part: false })
+        Ok(LocalVolume { tree: Tree::open(path)?, top: Vec::new(), is_part: false, record: None })
     }
 
     /// Opens a folder outside of the store, in whose path containers may be able to place links.
     pub fn open_without_links(path: &Path) -> Result<LocalVolume, Error> {
-        Ok(LocalVolume { tree: Tree::open_without_links(path)?, top: Vec::new(), is_part: false })
+        Ok(LocalVolume {
+            tree: Tree::open_without_links(path)?,
+            top: Vec::new(),
+            is_part: false,
+            record: None,
+        })
+    }
+
+    /// Presents the file at [`crate::VolumeStore::record_path`], if it exists, as a file of the volume.
+    pub fn with_record(self, record: Option<PathBuf>) -> LocalVolume {
+        LocalVolume { record, ..self }
+    }
+
+    pub fn record_path(&self) -> Option<&Path> {
+        self.record.as_deref()
+    }
+
+    fn record(&self) -> Result<Option<Handle>, Error> {
+        let Some(path) = &self.record else { return Ok(None) };
+        let Some((marks, name)) = path.parent().zip(path.file_name()) else { return Ok(None) };
+        let is_name_taken = self.tree.find(RECORD.as_bytes())?.is_some_and(|entry| entry.is_directory());
+        if is_name_taken { Ok(None) } else { Tree::open(marks)?.find(name.as_encoded_bytes()) }
     }
 
     /// Restricts archives to one file or folder. Their paths stay relative to the volume.
     pub fn only(self, path: &str) -> Result<LocalVolume, Error> {
         check_path(path.as_bytes())?;
-        Ok(LocalVolume { top: path.into(), is_part: true, ..self })
+        Ok(LocalVolume { top: path.into(), is_part: true, record: None, ..self })
     }
 
     /// Returns a path by which a child process reaches this very directory, while it is open.
@@ -123,10 +148,9 @@ impl LocalVolume {
     }
 
     fn read_range(&self, index: u32, wanted: &Wanted, outbox: &mut Outbox<'_>) -> Result<(), Error> {
-        check_path(&wanted.path)?;
         let shown = || self.tree.shown(&wanted.path);
         let changed = Piece { wanted: index, offset: wanted.offset, content: Content::Changed };
-        let Some(file) = self.tree.file(&wanted.path, OFlags::RDONLY)? else { return outbox.send(changed) };
+        let Some(file) = self.file(&wanted.path)? else { return outbox.send(changed) };
         let stat = || tree::stat(&file).at("look at", &shown()).map(|stat| tree::version(&stat));
         if stat()?.inode != wanted.version.inode {
             return outbox.send(changed);
@@ -179,7 +203,12 @@ impl Source for LocalVolume {
         };
         let mut batch = Vec::new();
         let (mut bytes, mut sent_at) = (0, Instant::now());
+        let record = self.record()?;
         let vanished = self.tree.walk_from(&self.top, |path, handle| {
+            // Earlier versions of wharf leave a record that has arrived among the files.
+            if record.is_some() && path == RECORD.as_bytes() {
+                return Ok(());
+            }
             let Some(entry) = self.describe(path, handle, settled)? else { return Ok(()) };
             bytes += size_of_message(&entry);
             batch.push(entry);
@@ -189,6 +218,9 @@ impl Source for LocalVolume {
             (bytes, sent_at) = (0, Instant::now());
             receive(std::mem::take(&mut batch))
         })?;
+        if let Some(record) = &record {
+            batch.extend(self.describe(RECORD.as_bytes(), record, settled)?);
+        }
         match vanished {
             Some(path) if writers == Writers::Stopped => {
                 Err(Error::StillChanging { path: self.tree.shown(&path) })
@@ -211,6 +243,11 @@ impl Source for LocalVolume {
 
     fn file(&self, path: &[u8]) -> Result<Option<File>, Error> {
         check_path(path)?;
+        if path == RECORD.as_bytes()
+            && let Some(record) = self.record()?
+        {
+            return Ok(Some(record.open(OFlags::RDONLY).at("open", &self.tree.shown(path))?.into()));
+        }
         self.tree.file(path, OFlags::RDONLY)
     }
 }

@@ -149,7 +149,9 @@ impl Host {
         let lock = |(name, id): (&Name, &CopyId)| {
             let key = assignment.volume_key(name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
-            if !assignment.template.is_unwritten(name) {
+            let stays_provisional = assignment.template.is_unwritten(name)
+                && self.volumes.stage(&copy_name(&key, *id)?)? == Stage::Provisional;
+            if !stays_provisional {
                 self.set_stage(&key, *id, Stage::Used)?;
             }
             Ok(lock)
@@ -171,7 +173,9 @@ impl Host {
         let (name, lock) = (copy_name(key, id)?, self.lock_copy(key, id, Access::Read)?);
         let path = self.volumes.path(&name);
         match self.volumes.exists(&name)? && self.volumes.stage(&name)? != Stage::Partial {
-            true => Ok((host_folders::open(&path, id)?, lock)),
+            true => {
+                Ok((host_folders::open(&path, id)?.with_record(Some(self.volumes.record_path(&name))), lock))
+            }
             false => Err(Error::Missing { path }),
         }
     }

@@ -90,6 +90,7 @@ impl Job {
                     }
                 };
                 folder.directory = text(&volume.path_for_children());
+                folder.record = volume.record_path().map(text);
                 locked.push((volume, lock));
                 copies.push((key, id));
             } else {

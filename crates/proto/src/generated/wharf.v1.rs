@@ -5749,8 +5749,11 @@ pub mod backup_job {
         #[prost(fixed64, optional, tag = "8")]
         pub replaces: ::core::option::Option<u64>,
         /// The names that a restored image gets, unless other images have them.
-        #[prost(string, repeated, tag = "9")]
+        #[prost(string, repeated, tag = "11")]
         pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// Set by the agent: the file with the record of the copy, which may not exist.
+        #[prost(string, optional, tag = "9")]
+        pub record: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]

@@ -46,10 +46,13 @@ pub(super) struct Listed {
 
 impl Live {
     pub(super) fn open(folder: &Folder, progress: Arc<Progress>) -> Result<Live, Error> {
-        let Folder { path, directory, staging } = folder.clone();
+        let Folder { path, directory, staging, record } = folder.clone();
         let copying = Copying::temporary_in(&staging)?;
-        let places =
-            Arc::new(Places { path: path.into(), original: LocalVolume::open(&directory)?, staging });
+        let places = Arc::new(Places {
+            path: path.into(),
+            original: LocalVolume::open(&directory)?.with_record(record),
+            staging,
+        });
         Ok(Live { places, stored: HashSet::new(), listing: Vec::new(), copying, progress })
     }
 

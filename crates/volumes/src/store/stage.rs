@@ -53,6 +53,10 @@ impl VolumeStore {
             (Stage::Partial, Stage::Used) => {
                 Err(Error::Partial { path, mark: self.marks.directory().join(name.as_str()) })
             }
+            (Stage::Complete, Stage::Used) => {
+                self.receive_record(name)?;
+                self.marks.overwrite(name, &Mark { stage, ..mark })
+            }
             (Stage::Provisional | Stage::Partial | Stage::Complete, _) => {
                 self.marks.overwrite(name, &Mark { stage, ..mark })
             }

@@ -1,8 +1,11 @@
 //! Copies the files of a deploy into a volume, without overwriting what containers have written.
 //!
 //! A record beside the mark of the volume has the last version of each file that a deploy supplied. A file is replaced
-//! or removed only if it still has that version. A volume that has content but no record was moved, restored or
-//! imported: its files take precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
+//! or removed only if it still has that version. Moves and backups carry the record as the file [`RECORD`], which leaves
+//! the new copy before its first use.
+//!
+//! A volume that has content but no record was imported, or copied by an earlier version of wharf. Its files take
+//! precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
 //!
 //! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two
 //! versions. The record is written last. Start at [`VolumeStore::supply`].
@@ -12,7 +15,7 @@ mod writes;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -22,12 +25,16 @@ use rustix::io::Errno;
 
 use super::folders::{create_parents, existing, give, with_draft};
 use super::{CopyName, Owner, VolumeStore, filling};
-use crate::tree;
+use crate::error::{At, Error};
+use crate::local::RECORD;
+use crate::tree::{self, Tree};
 pub use plan::Skipped;
 use plan::{Change, Content, Item, Listing, Record, State};
 
 /// An extended attribute of each copied file, with the hash of its content then. It moves with the volume.
 const STAMP: &str = "trusted.wharf.supplied";
+/// Enough for 200,000 files. An archive can have any file under the name of the record.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
 
 /// The files of one mount.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +63,26 @@ pub struct Checkout<'a> {
 }
 
 impl VolumeStore {
+    /// Returns the path of the record of a copy's supplies. The first supply creates it.
+    pub fn record_path(&self, name: &CopyName) -> PathBuf {
+        self.marks.record_of(name)
+    }
+
+    /// Moves the record that has arrived with the files of a copy to its place.
+    pub(super) fn receive_record(&self, name: &CopyName) -> Result<(), Error> {
+        let top = self.path(name);
+        let Some(arrived) = Tree::open(&top)?.file(RECORD.as_bytes(), OFlags::RDONLY)? else { return Ok(()) };
+        let receive = || {
+            let mut record = Vec::new();
+            arrived.take(MAX_RECORD_BYTES).read_to_end(&mut record)?;
+            durable_file::replace(&self.record_path(name), record)?;
+            let modified = top.metadata()?.modified()?;
+            durable_file::remove(&top.join(RECORD))?;
+            File::open(&top)?.set_modified(modified)
+        };
+        receive().at("move the record of deploys out of", &top)
+    }
+
     /// Copies the changed files of a supply into a volume, and removes those that it no longer has.
     pub fn supply(&self, name: &CopyName, supply: Supply<'_>) -> io::Result<Skipped> {
         let (volume, record_path) = (File::open(self.path(name))?, self.marks.record_of(name));

@@ -8,7 +8,10 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use tempfile::TempDir;
-use volumes::{Checkout, CopyName, Owner, Skipped, Supply, VolumeStore};
+use volumes::{
+    Checkout, Compression, CopyName, Copying, LocalVolume, Owner, Skipped, Stage, Supply, VolumeStore,
+    Writers,
+};
 
 /// Files are written as `path=content`, separated by spaces.
 struct Volume {
@@ -27,6 +30,18 @@ impl Volume {
         let name = "data.1".parse().unwrap();
         store.create_provisional(&name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o755 })).unwrap();
         Volume { path: store.path(&name), folder, store, name, checkout: None }
+    }
+
+    /// Continues with a new copy, which `transfer` fills from the current one.
+    fn switch(&mut self, transfer: fn(LocalVolume, &Path)) {
+        let record = self.store.record_path(&self.name);
+        let source = LocalVolume::open(&self.path).unwrap().with_record(Some(record));
+        self.name = "data.2".parse().unwrap();
+        self.path = self.store.create_partial(&self.name).unwrap();
+        transfer(source, &self.path);
+        for stage in [Stage::Complete, Stage::Used] {
+            self.store.set_stage(&self.name, stage).unwrap();
+        }
     }
 
     fn check_out(&mut self, id: &'static str, untracked: &str) {
@@ -258,4 +273,45 @@ fn damage_at_any_place_of_the_record_loses_no_data() {
         volume.deploy("web", "a=2");
         assert_eq!(volume.files(), "a=w b=w", "byte {at}");
     }
+}
+
+fn by_move(source: LocalVolume, target: &Path) {
+    Copying::new(target).unwrap().pass(&source, Writers::Stopped).unwrap();
+}
+
+fn by_archive(source: LocalVolume, target: &Path) {
+    let mut archive = Vec::new();
+    volumes::write_archive(&source, Writers::Stopped, Compression::None, &mut archive).unwrap();
+    volumes::restore_archive(&archive[..], target).unwrap();
+}
+
+#[test]
+fn deploys_treat_a_moved_or_restored_copy_like_its_original() {
+    for transfer in [by_move, by_archive] {
+        let mut volume = Volume::new();
+        volume.deploy("web", "db=1 installer=1 main=1 old=1");
+        write(&volume.path, "db=w installer .wharf-supplied=outdated");
+        volume.switch(transfer);
+        assert_eq!(volume.deploy("web", "db=1 installer=1 lib/new=2 main=2"), "");
+        assert_eq!(volume.files(), "db=w lib/new=2 main=2");
+    }
+}
+
+#[test]
+fn a_copy_that_arrives_without_its_record_gets_new_files() {
+    let mut volume = Volume::new();
+    volume.deploy("web", "db=1 main=1");
+    write(&volume.path, "db=w");
+    volume.switch(|source, target| by_archive(source.with_record(None), target));
+    assert_eq!(volume.deploy("web", "db=1 lib/new=2 main=2"), "db");
+    assert_eq!(volume.files(), "db=w lib/new=2 main=2");
+}
+
+#[test]
+fn imported_data_gets_missing_code_but_no_other_data() {
+    let mut volume = Volume::new();
+    write(&volume.path, "db/2=w");
+    volume.check_out("first", "db");
+    assert_eq!(volume.deploy("web", "db/1=1 main=1"), "db/1");
+    assert_eq!(volume.files(), "db/2=w main=1");
 }

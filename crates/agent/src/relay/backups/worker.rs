@@ -84,6 +84,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
                 path: it.subject,
                 directory: it.directory.into(),
                 staging: it.staging.into(),
+                record: it.record.map(Into::into),
             };
             let save = repository::Save {
                 folders: folders.into_iter().map(folder).collect(),

@@ -107,6 +107,16 @@ enum Leftover {
     MayBeData,
 }
 
+/// The knowledge about earlier supplies of a mount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum History {
+    Recorded,
+    /// Deploys have supplied the volume, but it has arrived without its record.
+    Lost,
+    /// The files come from elsewhere. Untracked files of the project may be another state of the same data.
+    Imported,
+}
+
 /// One file of a supply.
 #[derive(Clone, Copy)]
 struct Versions<'a> {
@@ -145,7 +155,7 @@ impl Record {
         if self.mounts.insert(supply.id.into(), hash) == Some(hash) {
             return Ok((Changes::new(), Skipped::default()));
         }
-        let adopts = self.is_adopted && !supply.path.ancestors().any(|path| self.items.contains_key(path));
+        let history = self.history(supply, &offered, look)?;
         let (mut changes, not_removed) = self.plan_removals(supply, &offered, look)?;
         let mut not_copied: Vec<PathBuf> = Vec::new();
         for (path, new) in offered {
@@ -156,7 +166,7 @@ impl Record {
                 continue;
             }
             let file = Versions { path: &path, new, recorded, present: look(&path)? };
-            match self.classify(supply, file, adopts, &changes, look)? {
+            match self.classify(supply, file, history, &changes, look)? {
                 Case::Missing if new.content == Content::Folder => {
                     changes.push((path, Change::Create(supply.owner(new))))
                 }
@@ -169,24 +179,41 @@ impl Record {
             }
         }
         self.origins.retain(|path, _| self.items.contains_key(path));
-        if !adopts {
+        if history == History::Recorded {
             self.conflicts.extend(not_copied.drain(..));
         }
         Ok((changes, Skipped { not_copied, not_removed }))
     }
 
-    /// `adopts`: the files of the volume were moved, restored or imported. `changes` are those of the earlier paths.
+    fn history(&self, supply: Supply<'_>, offered: &Listing, look: Look<'_>) -> io::Result<History> {
+        if !self.is_adopted || supply.path.ancestors().any(|path| self.items.contains_key(path)) {
+            return Ok(History::Recorded);
+        }
+        for path in offered.keys() {
+            if matches!(look(path)?, Some((_, State::Stamped))) {
+                return Ok(History::Lost);
+            }
+        }
+        Ok(History::Imported)
+    }
+
+    /// `changes` are those of the earlier paths.
     fn classify(
         &self,
         supply: Supply<'_>,
         file: Versions<'_>,
-        adopts: bool,
+        history: History,
         changes: &Changes,
         look: Look<'_>,
     ) -> io::Result<Case> {
         let Versions { path, new, present, .. } = file;
         let is_only_file = supply.is_only_file(path, new);
-        let is_imported = adopts && !is_only_file && !matches!(present, Some((_, State::Stamped)));
+        let adopts = history != History::Recorded;
+        let is_of_deploys = match present {
+            Some((_, state)) => state == State::Stamped,
+            None => history == History::Lost || supply.origin(path) == Some(Origin::Tracked),
+        };
+        let is_imported = adopts && !is_only_file && !is_of_deploys;
         let is_protected = is_imported || is_foreign_journal(path, changes);
         Ok(match present {
             None if is_below_file(path, look)? => Case::Conflict,
