@@ -28,7 +28,7 @@ pub enum Error {
     #[error("{0}")]
     Files(String),
     #[error(
-        "files that are being written need a temporary copy, but there is {0}; free space, stop the service for the backup, or use a file system with reflinks (XFS, btrfs)"
+        "the blocks that change during the backup need a temporary copy, but there is {0}; free space, stop the service for the backup, or use a file system with reflinks (XFS, btrfs)"
     )]
     NoRoom(String),
     #[error("the service could not be kept frozen: {0}")]

@@ -1,6 +1,6 @@
 //! Backups of directories in the format of restic, in S3-compatible storage or in a folder.
 //!
-//! `rustic_core` encrypts, packs and prunes. This crate adds the storage, files of one moment, and the handling of
+//! `rustic_core` reads and prunes. This crate adds the storage, the saving of files of one moment, and the handling of
 //! failures. It knows nothing of clusters. All functions block, and are meant for a short-lived process.
 //!
 //! Processes take no locks, and may be killed at any point:

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use crate::error::Error;
+
 /// The caller's side of a long operation.
 pub trait Observer: Send + Sync + 'static {
     /// Receives the progress from any thread, often with unchanged numbers. The total can grow, and is 0 if unknown.
@@ -11,6 +13,8 @@ pub trait Observer: Send + Sync + 'static {
     fn freeze(&self) -> Result<(), String>;
     /// Lets the writers continue. Fails if the freeze did not hold until now.
     fn thaw(&self) -> Result<(), String>;
+    /// Receives a folder that is left out of the snapshot, by its path there.
+    fn skipped(&self, _path: &str, _reason: &Error) {}
 }
 
 #[derive(Default)]

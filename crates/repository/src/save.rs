@@ -1,18 +1,22 @@
-//! Saves folders as they are at one moment, while programs write to them.
+//! Saves folders as they are at one moment, as a destination of [`volumes::capture()`].
 //!
-//! 1. New files that are settled (see `volumes::Copying`) are uploaded from the live folders. Each such round yields a
-//!    snapshot that stays in memory, and serves as a further parent.
-//! 2. The remaining files are cloned or copied to the staging directories, in passes. The last pass runs during the
-//!    freeze, and its listing defines the snapshot.
-//! 3. The staged files are uploaded. All others take their content from a parent that has the same version.
+//! 1. While programs run, passes read the files that no parent has. Settled files (see `volumes::Copying`) are uploaded.
+//!    The others are staged while there is much room, and otherwise uploaded as they are (see `pass`).
+//! 2. The last pass stages the blocks that have changed since (see `chunk`). Its listing defines the snapshot. Where the
+//!    file system has reflinks, it clones large files instead, which no pass has to read then.
+//! 3. The chunks with staged blocks and the clones are uploaded, and then the trees.
 //! 4. The snapshot is stored if a fresh index and a listing of the packs show all its data.
 //!
-//! Staged files are not settled: they can change again without a new version. They are recorded with a random ctime, so
-//! that the next backup reads them.
+//! Unsettled files need 1 MiB of memory per GiB. Start at [`Repository::save`], then read `live`.
 
 mod live;
+
+mod chunk;
+mod pass;
 mod staging;
-mod upload;
+
+mod packer;
+mod trees;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,19 +25,20 @@ use std::time::{Duration, Instant};
 use rustic_core::FileType;
 use rustic_core::jiff::{Timestamp, tz::TimeZone};
 use rustic_core::repofile::SnapshotFile;
-use volumes::{Destination, SETTLING_TIME, Writers};
+use volumes::{Destination, Writers};
 
 use crate::access::Repository;
 use crate::error::Error;
-use crate::index::{Indexed, Usage};
-use crate::objects::key;
+use crate::index::Usage;
+use crate::objects::{Listing, key};
 use crate::progress::Observer;
 use crate::snapshot::{HOST, Snapshot};
 use live::Live;
-use upload::{Round, Upload};
+use packer::Packer;
+use trees::Trees;
 
-/// The limit for rounds of uploads.
-const MAX_ROUNDS: usize = 5;
+/// The most files that the tags of a snapshot name as changed.
+const MAX_CHANGED: usize = 10;
 
 /// A directory to save.
 #[derive(Clone, Debug)]
@@ -59,41 +64,53 @@ pub struct Save {
 }
 
 struct Saving<'a> {
-    repository: &'a Repository,
-    /// Sorted by path, as restic's trees are.
-    folders: Vec<Live>,
-    parents: Vec<String>,
-    added_bytes: u64,
-    observer: Arc<dyn Observer>,
+    packer: Packer<'a>,
+    /// The packs that the destination had at the beginning.
+    packs: Listing,
+    /// The folders that have not failed. Sorted by path, as restic's trees are.
+    folders: Vec<Live<'a>>,
+    observer: &'a dyn Observer,
+    has_written: bool,
     frozen_at: Instant,
 }
 
 impl Repository {
-    /// Stores one complete snapshot of all folders, or none. Freezes once, and sends no requests during the freeze.
+    /// Stores one snapshot of the folders. Freezes at most once, and sends no requests during the freeze.
+    ///
+    /// A folder that cannot be read or staged is left out (see [`Observer::skipped`]), unless no other one remains. Files
+    /// that change during the freeze are stored as they were read, and named in tags `changed=PATH`.
     pub fn save(self, save: &Save, observer: Arc<dyn Observer>) -> Result<Snapshot, Error> {
         let begun = Instant::now();
         self.objects().require_writable()?;
         self.objects().progress.report_to(observer.clone());
-        let open = |folder| Live::open(folder, self.objects().progress.clone());
-        let folders = sorted(&save.folders)?.into_iter().map(open).collect::<Result<_, _>>()?;
-        let mut saving = Saving {
-            repository: &self,
-            folders,
-            parents: save.parents.clone(),
-            added_bytes: 0,
-            observer,
-            frozen_at: begun,
-        };
         self.run(|| {
-            let index = saving.upload_settled()?;
+            let mut saving = Saving {
+                packer: Packer::new(self.objects(), self.load_index()?),
+                packs: self.objects().list(FileType::Pack)?,
+                folders: Vec::new(),
+                observer: &*observer,
+                has_written: false,
+                frozen_at: begun,
+            };
+            saving.keep(
+                sorted(&save.folders)?.into_iter().map(|folder| (folder, Live::open(folder))).collect(),
+            )?;
+            for root in save.parents.iter().flat_map(|parent| self.root_of(parent)) {
+                // The files below a damaged tree are read again.
+                saving.each(|folder, packer| folder.inherit(&packer.index, root).or(Ok(())))?;
+            }
             volumes::capture(&mut saving)?;
+            if saving.folders.iter().any(Live::has_staged_changes) {
+                // Staged blocks can belong to blobs of this backup, which have to be readable.
+                saving.packer.flush()?;
+                saving.packer.index = self.load_index()?;
+            }
+            saving.each(Live::upload)?;
             let time_ms = save.begun_unix_ms.saturating_add((saving.frozen_at - begun).as_millis() as u64);
-            let mut file = saving.upload(index, Round::Final)?;
             let time = Timestamp::from_millisecond(time_ms as i64)
                 .map_err(|error| Error::Invalid(error.to_string()))?;
-            (file.time, file.hostname) = (time.to_zoned(TimeZone::UTC), HOST.to_owned());
-            (file.parent, file.parents) = (None, Vec::new());
-            file.summary.get_or_insert_default().data_added_packed = saving.added_bytes;
+            let mut file = saving.finish()?;
+            file.time = time.to_zoned(TimeZone::UTC);
             save.tags.iter().for_each(|tag| file.tags.add(tag.clone()));
             self.publish(&file)
         })
@@ -114,11 +131,18 @@ impl Destination for Saving<'_> {
     type Error = Error;
 
     fn pass(&mut self, writers: Writers) -> Result<Duration, Error> {
-        self.list(writers)?;
-        self.folders.iter_mut().map(|folder| folder.stage(writers)).sum()
+        self.each(|folder, packer| folder.pass(packer, writers))?;
+        if !self.has_written {
+            // A destination that refuses writes fails here, before the freeze.
+            self.packer.flush()?;
+            self.has_written = true;
+        }
+        Ok(self.folders.iter().map(|folder| folder.interruption).sum())
     }
 
     fn freeze(&mut self) -> Result<(), Error> {
+        let packs = std::mem::take(&mut self.packs);
+        self.each(|folder, packer| folder.check_prospects(&packer.index, &packs))?;
         self.observer.freeze().map_err(Error::Freeze)?;
         self.frozen_at = Instant::now();
         Ok(())
@@ -129,53 +153,52 @@ impl Destination for Saving<'_> {
     }
 }
 
-impl Saving<'_> {
-    /// Uploads settled files until the rest is small or keeps changing. Leaves a current listing in each folder.
-    fn upload_settled(&mut self) -> Result<Indexed, Error> {
-        let mut index = self.read_parents()?;
-        self.list(Writers::Running)?;
-        let mut has_waited = false;
-        for round in 0..MAX_ROUNDS {
-            let has_much = |is_settled| self.folders.iter().any(|folder| folder.has_much(is_settled));
-            let has_settled = self.folders.iter().flat_map(Live::pending).any(|entry| entry.is_settled);
-            if has_much(true) || round == 0 && has_settled {
-                let file = self.upload(index, Round::Settled)?;
-                self.parents.push(file.id.to_hex().to_string());
-                index = self.read_parents()?;
-            } else if has_much(false) && !has_waited {
-                std::thread::sleep(SETTLING_TIME);
-                has_waited = true;
-            } else {
-                break;
+impl<'a> Saving<'a> {
+    /// Runs a step for each folder, and continues without those for which it fails.
+    fn each(&mut self, step: impl Fn(&mut Live<'a>, &Packer<'a>) -> Result<(), Error>) -> Result<(), Error> {
+        let run = |mut live: Live<'a>| (live.folder, step(&mut live, &self.packer).map(|()| live));
+        let results = self.folders.drain(..).map(run).collect();
+        self.keep(results)
+    }
+
+    /// Continues with the folders that have succeeded. Fails if the destination has failed, or the last folder.
+    fn keep(&mut self, results: Vec<(&Folder, Result<Live<'a>, Error>)>) -> Result<(), Error> {
+        self.packer.objects.status()?;
+        let mut results = results.into_iter();
+        while let Some((folder, result)) = results.next() {
+            match result {
+                Ok(live) => self.folders.push(live),
+                Err(error) if self.folders.is_empty() && results.len() == 0 => return Err(error),
+                Err(error) => self.observer.skipped(&folder.path, &error),
             }
-            self.list(Writers::Running)?;
         }
-        Ok(index)
+        Ok(())
     }
 
-    /// Loads the index, and finds the files whose content it has.
-    fn read_parents(&mut self) -> Result<Indexed, Error> {
-        let index = self.repository.load_index()?;
-        self.folders.iter_mut().for_each(|folder| folder.stored.clear());
-        // A parent with an unreadable tree is dropped, because rustic would refer to that tree without storing it.
-        self.parents.retain(|parent| {
-            let Ok(root) = self.repository.root_of(parent) else { return false };
-            let found = self.folders.iter().map(|folder| folder.files_in(&index, root));
-            let Ok(found) = found.collect::<Result<Vec<_>, _>>() else { return false };
-            self.folders.iter_mut().zip(found).for_each(|(folder, files)| folder.stored.extend(files));
-            true
-        });
-        self.repository.objects().status().map(|()| index)
-    }
-
-    fn list(&mut self, writers: Writers) -> Result<(), Error> {
-        self.folders.iter_mut().try_for_each(|folder| folder.list(writers))
-    }
-
-    fn upload(&mut self, index: Indexed, round: Round) -> Result<SnapshotFile, Error> {
-        let upload = Upload::new(&mut self.folders, round, self.repository.backend.objects.clone());
-        let file = upload.run(&index, &self.parents)?;
-        self.added_bytes += file.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+    /// Stores the trees, and returns the snapshot without its time.
+    fn finish(mut self) -> Result<SnapshotFile, Error> {
+        let mut file = SnapshotFile { hostname: HOST.to_owned(), ..SnapshotFile::default() };
+        let summary = file.summary.get_or_insert_default();
+        let mut trees = Trees::new(&self.packer);
+        for (live, number) in self.folders.iter_mut().zip(1..) {
+            file.paths.add(live.folder.path.clone());
+            for node in live.nodes() {
+                let (path, mut node) = node?;
+                // restic links files with equal devices and inodes, and the folders can be on different disks.
+                node.meta.device_id = number;
+                summary.total_files_processed += u64::from(!node.is_dir());
+                summary.total_bytes_processed += node.meta.size;
+                trees.add(&path, node)?;
+            }
+        }
+        file.tree = trees.finish()?;
+        self.packer.flush()?;
+        summary.data_added_packed = self.packer.uploaded_bytes();
+        let changed =
+            self.folders.iter().flat_map(|live| live.findings.changed.iter().map(|path| live.path_of(path)));
+        for path in changed.take(MAX_CHANGED) {
+            file.tags.add(format!("changed={}", path.to_string_lossy().replace(char::is_control, "?")));
+        }
         Ok(file)
     }
 }

@@ -64,6 +64,7 @@ use crate::target::Target;
 use crate::tree::version_of;
 use hashes::Hashes;
 use known::Known;
+pub use transfer::{THREADS, in_parallel};
 
 /// The copy of one volume, in progress.
 #[derive(Debug)]
@@ -140,12 +141,7 @@ impl Copying {
 
     /// Like [`Copying::new`], for a copy that need not survive a crash. Its passes do not wait for the disk.
     pub fn temporary(target: &Temporary) -> Result<Copying, Error> {
-        Copying::temporary_in(target.path())
-    }
-
-    /// Like [`Copying::temporary`], in a directory that the caller removes.
-    pub fn temporary_in(target: &Path) -> Result<Copying, Error> {
-        Ok(Copying { is_durable: false, tries_reflinks: true, ..Copying::new(target)? })
+        Ok(Copying { is_durable: false, tries_reflinks: true, ..Copying::new(target.path())? })
     }
 
     pub fn progress(&self) -> Arc<Progress> {

@@ -33,16 +33,16 @@ mod tree;
 
 pub use archive::{restore_archive, write_archive};
 pub use capture::{Destination, MAX_FREEZE, Passes, capture};
-pub use copying::{Copying, PassReport, Progress};
+pub use copying::{Copying, PassReport, Progress, THREADS, in_parallel};
 pub use error::Error;
 pub use local::{LocalVolume, SETTLING_TIME};
 pub use ownership::Ownership;
 pub use source::{Activity, Content, Piece, Source, Wanted, Watched, Writers};
-pub use space::Shortage;
+pub use space::{Shortage, Space};
 pub use store::{
     Checkout, Claim, CopyName, Limit, Listed, Owner, Skipped, Stage, Supply, Temporary, VolumeStore,
 };
 pub use tree::version_of;
 pub use volume_archive::Compression;
-pub use volume_archive::blocks::{BLOCK_BYTES, BlockHash};
+pub use volume_archive::blocks::{BLOCK_BYTES, BlockHash, read_block};
 pub use volume_archive::entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};

@@ -221,11 +221,12 @@ impl Source for LocalVolume {
         if let Some(record) = &record {
             batch.extend(self.describe(RECORD.as_bytes(), record, settled)?);
         }
+        receive(batch)?;
         match vanished {
             Some(path) if writers == Writers::Stopped => {
                 Err(Error::StillChanging { path: self.tree.shown(&path) })
             }
-            _ => receive(batch),
+            _ => Ok(()),
         }
     }
 

@@ -15,7 +15,7 @@ const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
 /// The space for one copy. Other programs write to the same disk, so it is checked again before each write.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub struct Space {
     /// The directory above the copy. The copy itself would report its size limit instead of the disk.
     directory: OwnedFd,
     path: PathBuf,
@@ -42,6 +42,25 @@ impl Space {
         Ok(Space { directory, path, expected: AtomicU64::new(0) })
     }
 
+    /// Returns the space for a copy in this directory.
+    pub fn around(path: &Path) -> Result<Space, Error> {
+        Space::of(std::fs::File::open(path).at("open", path)?, path)
+    }
+
+    /// Returns the bytes that can be written without the reserve.
+    pub fn room(&self) -> Result<u64, Error> {
+        self.free_and_reserve().map(|(free, reserve)| free.saturating_sub(reserve))
+    }
+
+    fn free_and_reserve(&self) -> Result<(u64, u64), Error> {
+        let system = rustix::fs::fstatvfs(&self.directory).at("look at the file system of", &self.path)?;
+        let total_bytes = system.f_blocks.saturating_mul(system.f_frsize);
+        // File systems without a fixed size, such as ramfs, report no blocks.
+        let free_bytes =
+            if total_bytes == 0 { u64::MAX } else { system.f_bavail.saturating_mul(system.f_frsize) };
+        Ok((free_bytes, (total_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES)))
+    }
+
     /// Announces the bytes that the next writes add. Fails if they do not fit.
     pub(crate) fn expect(&self, bytes: u64) -> Result<(), Error> {
         self.expected.store(bytes, Ordering::Relaxed);
@@ -50,12 +69,8 @@ impl Space {
 
     /// Fails if `needed` bytes do not fit. Otherwise counts `written` of the announced bytes.
     fn take(&self, needed: u64, written: u64) -> Result<(), Error> {
-        let system = rustix::fs::fstatvfs(&self.directory).at("look at the file system of", &self.path)?;
-        let free_bytes = system.f_bavail.saturating_mul(system.f_frsize);
-        let total_bytes = system.f_blocks.saturating_mul(system.f_frsize);
-        let reserve_bytes = (total_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES);
-        // File systems without a fixed size, such as ramfs, report no blocks.
-        if total_bytes > 0 && needed > free_bytes.saturating_sub(reserve_bytes) {
+        let (free_bytes, reserve_bytes) = self.free_and_reserve()?;
+        if needed > free_bytes.saturating_sub(reserve_bytes) {
             let needed_bytes = needed.max(self.expected.load(Ordering::Relaxed));
             let path = self.path.clone();
             return Err(Error::NoSpace(Shortage { path, needed_bytes, free_bytes, reserve_bytes }));

@@ -95,8 +95,12 @@ impl Job {
                 copies.push((key, id));
             } else {
                 let content = state.take().map_or_else(|| self.host.create_temporary_copy(), Ok)?;
-                if let BackupSubject::Image(digest) = &subject {
-                    self.host.images.export(digest, content.path())?;
+                if let BackupSubject::Image(digest) = &subject
+                    && let Err(error) = self.host.images.export(digest, content.path())
+                {
+                    let failure = Some(error_chain::chain(&error));
+                    self.report(Report::Skipped(Skipped { subject: folder.subject, failure }))?;
+                    continue;
                 }
                 folder.directory = text(content.path());
                 temporaries.push(content);

@@ -1,125 +1,274 @@
-//! A folder that is being saved: its last listing, and which of its files the repository already has.
+//! A folder that is being saved: its last listing, and the content of each listed file.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use rustic_core::{Id, TreeId};
-use volumes::{Copying, Entry, Kind, LocalVolume, Source, Version, Watched, Writers};
+use rustic_core::jiff::Timestamp;
+use rustic_core::repofile::{BlobType, Node};
+use rustic_core::{DataId, Id, TreeId};
+use volumes::{
+    Entry, Kind, LocalVolume, MAX_FREEZE, Source, THREADS, Version, Writers, in_parallel, version_of,
+};
 
 use super::Folder;
-use super::staging::ByInode;
+use super::chunk::Chunk;
+use super::packer::Packer;
+use super::pass::{self, Findings, Pass};
+use super::staging::Staging;
+use crate::access::CHUNK_BYTES;
 use crate::error::Error;
 use crate::index::Indexed;
-use crate::objects::hash;
-use crate::progress::Progress;
-use crate::{node, snapshot};
+use crate::node::{self, as_path};
+use crate::objects::{Listing, hash};
+use crate::snapshot;
 
-/// Staging this much takes less time than avoiding it.
-const CHEAP_BYTES: u64 = 64 << 20;
-/// The cost of staging a file, beside that of its content.
-const FILE_COST_BYTES: u64 = 32 << 10;
+/// Smaller files are read faster than they are cloned.
+const MIN_CLONE_BYTES: u64 = 1 << 20;
+/// The ctime in the snapshot of a file that can change again without a new version, so that the next backup reads it.
+const UNSETTLED: Timestamp = Timestamp::constant(0, 1);
 
-/// The places of a folder.
-pub(super) struct Places {
-    pub(super) path: PathBuf,
-    pub(super) original: LocalVolume,
-    pub(super) staging: PathBuf,
+pub(super) struct Live<'a> {
+    pub(super) folder: &'a Folder,
+    original: LocalVolume,
+    staging: Staging,
+    /// The blobs of the files that the parents have, by [`identity`].
+    inherited: HashMap<Id, Vec<DataId>>,
+    listing: Vec<Entry>,
+    /// The listed files with content that is not inherited.
+    contents: BTreeMap<Vec<u8>, Content>,
+    passes: u32,
+    /// The results of the last pass.
+    pub(super) findings: Findings,
+    /// The time that the last pass would have taken during a freeze.
+    pub(super) interruption: Duration,
 }
 
-pub(super) struct Live {
-    pub(super) places: Arc<Places>,
-    /// The fingerprints of the files that the parents have.
-    pub(super) stored: HashSet<Id>,
-    pub(super) listing: Vec<Listed>,
-    copying: Copying,
-    progress: Arc<Progress>,
+#[derive(Default)]
+struct Content {
+    /// The version that was read, if it was settled.
+    version: Option<Version>,
+    chunks: Vec<Chunk>,
+    /// A reflink of the file, from which the chunks are read after the freeze.
+    clone: Option<PathBuf>,
 }
 
-pub(super) struct Listed {
-    pub(super) entry: Entry,
-    /// Whether it is a file with content that no parent has.
-    pub(super) is_pending: bool,
-}
-
-impl Live {
-    pub(super) fn open(folder: &Folder, progress: Arc<Progress>) -> Result<Live, Error> {
-        let Folder { path, directory, staging, record } = folder.clone();
-        let copying = Copying::temporary_in(&staging)?;
-        let places = Arc::new(Places {
-            path: path.into(),
-            original: LocalVolume::open(&directory)?.with_record(record),
-            staging,
-        });
-        Ok(Live { places, stored: HashSet::new(), listing: Vec::new(), copying, progress })
+impl<'a> Live<'a> {
+    pub(super) fn open(folder: &'a Folder) -> Result<Live<'a>, Error> {
+        Ok(Live {
+            folder,
+            original: LocalVolume::open(&folder.directory)?.with_record(folder.record.clone()),
+            staging: Staging::create(&folder.staging)?,
+            inherited: HashMap::new(),
+            listing: Vec::new(),
+            contents: BTreeMap::new(),
+            passes: 0,
+            findings: Findings::default(),
+            interruption: Duration::ZERO,
+        })
     }
 
-    /// Returns the fingerprints of this folder's files in a snapshot, except for those that lack data.
-    pub(super) fn files_in(&self, index: &Indexed, root: TreeId) -> Result<Vec<Id>, Error> {
-        let mut files = Vec::new();
-        let Some(top) = snapshot::find(index, root, &self.places.path)? else { return Ok(files) };
+    /// Notes this folder's files in a snapshot, except for those that lack data.
+    pub(super) fn inherit(&mut self, index: &Indexed, root: TreeId) -> Result<(), Error> {
+        let Some(top) = snapshot::find(index, root, Path::new(&self.folder.path))? else { return Ok(()) };
         snapshot::walk(index, PathBuf::new(), &top, |path, node| {
-            if node.is_file() && node.content.iter().flatten().all(|id| index.get_index_entry(id).is_ok()) {
-                files.push(fingerprint(path.as_os_str().as_bytes(), node::version(node)));
+            if let Some(blobs) = &node.content
+                && blobs.iter().all(|id| index.get_index_entry(id).is_ok())
+            {
+                self.inherited
+                    .insert(identity(path.as_os_str().as_bytes(), node::version(node)), blobs.clone());
             }
             Ok(())
-        })?;
-        Ok(files)
+        })
     }
 
-    pub(super) fn list(&mut self, writers: Writers) -> Result<(), Error> {
-        self.listing.clear();
-        Ok(self.places.original.list(writers, &mut |entries| {
-            for entry in entries {
-                let has_content = entry.kind == Kind::File && entry.version.size > 0;
-                let is_pending =
-                    has_content && !self.stored.contains(&fingerprint(&entry.path, entry.version));
-                self.listing.push(Listed { entry, is_pending });
-            }
-            self.progress.report();
-            Ok(())
-        })?)
-    }
-
-    pub(super) fn pending(&self) -> impl Iterator<Item = &Entry> {
-        pending(&self.listing)
-    }
-
-    /// Whether staging the settled, or the unsettled, pending files would take much time or space.
-    pub(super) fn has_much(&self, is_settled: bool) -> bool {
-        let free_bytes =
-            rustix::fs::statvfs(&self.places.staging).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
-        let files = self.pending().filter(|entry| entry.is_settled == is_settled);
-        files.map(|entry| entry.allocated_bytes + FILE_COST_BYTES).sum::<u64>()
-            > CHEAP_BYTES.min(free_bytes / 8)
-    }
-
-    /// Brings the pending files of the last listing to the staging directory, and returns the duration.
-    pub(super) fn stage(&mut self, writers: Writers) -> Result<Duration, Error> {
-        let source = ByInode::new(&self.places.original, &self.listing[0].entry, pending(&self.listing));
-        let watch = |_| {
-            self.progress.report();
-            Ok(())
+    /// Lists the folder, and reads or clones the files that may have changed since the previous pass.
+    pub(super) fn pass(&mut self, packer: &Packer<'_>, writers: Writers) -> Result<(), Error> {
+        let findings =
+            Findings { changed: self.list(packer, writers)?.into_iter().collect(), ..Findings::default() };
+        let begun = Instant::now();
+        let pass = Pass {
+            original: &self.original,
+            staging: &self.staging,
+            packer,
+            writers,
+            findings: findings.into(),
         };
-        match self.copying.pass(&Watched { source: &source, watch: &watch }, writers) {
-            Err(volumes::Error::NoSpace(shortage)) => Err(Error::NoRoom(shortage.to_string())),
-            Err(error) if error.is_out_of_space() => Err(Error::NoRoom("no space left".into())),
-            Err(volumes::Error::StillChanging { .. }) => Err(Error::Freeze(format!(
-                "files of {:?} changed; stop other programs that write there",
-                self.places.path
-            ))),
-            result => Ok(result?.duration),
+        let mut earlier = std::mem::take(&mut self.contents);
+        let mut outdated = Vec::new();
+        for entry in self.listing.iter().filter(|entry| entry.kind == Kind::File && entry.version.size > 0) {
+            if self.inherited.contains_key(&identity(&entry.path, entry.version)) {
+                continue;
+            }
+            let mut content = earlier.remove(&entry.path).unwrap_or_default();
+            content.chunks.resize_with((entry.version.size as usize).div_ceil(CHUNK_BYTES), Chunk::default);
+            if content.version == Some(entry.version) {
+                self.contents.insert(entry.path.clone(), content);
+            } else {
+                content.clone = clone(&pass, entry);
+                outdated.push((entry, content));
+            }
+        }
+        let cloning = begun.elapsed();
+        let to_read = Vec::from_iter(outdated.iter_mut().filter(|(_, content)| content.clone.is_none()));
+        packer.objects.progress.expect(to_read.iter().map(|(entry, _)| entry.version.size).sum());
+        let chunks = to_read.into_iter().flat_map(|(entry, content)| {
+            std::iter::repeat(*entry).zip(content.chunks.iter_mut().enumerate())
+        });
+        in_parallel(chunks, |(entry, (number, chunk))| pass.update(entry, number, chunk))?;
+        self.findings = pass.findings.into_inner();
+        for (entry, content) in outdated {
+            let is_settled = entry.is_settled && !self.findings.changed.contains(&entry.path);
+            self.contents.insert(
+                entry.path.clone(),
+                Content { version: is_settled.then_some(entry.version), ..content },
+            );
+        }
+        self.passes += 1;
+        let interruption = cloning + self.findings.comparing / THREADS as u32;
+        // Failing here spares the other folders, whereas the capture would fail as a whole.
+        if std::mem::replace(&mut self.interruption, interruption).min(interruption) > MAX_FREEZE
+            && self.passes > 2
+        {
+            return Err(volumes::Error::TooBusy { interruption, limit: MAX_FREEZE }.into());
+        }
+        Ok(())
+    }
+
+    /// Returns the path of an entry that has vanished during a freeze, if there is one.
+    fn list(&mut self, packer: &Packer<'_>, writers: Writers) -> Result<Option<Vec<u8>>, Error> {
+        self.listing.clear();
+        let listed = self.original.list(writers, &mut |entries| {
+            self.listing.extend(entries);
+            packer.objects.progress.report();
+            Ok(())
+        });
+        // The format cannot store every name of an attribute.
+        for entry in self.listing.iter().filter(|entry| !entry.attributes.xattrs.is_empty()) {
+            node::from_entry(&self.path_of(&entry.path), entry)?;
+        }
+        match listed {
+            Err(volumes::Error::StillChanging { path }) => Ok(Some(
+                path.strip_prefix(&self.folder.directory).unwrap_or(&path).as_os_str().as_bytes().into(),
+            )),
+            listed => Ok(listed.map(|()| None)?),
         }
     }
+
+    /// Fails if the folder is unlikely to be stored after a freeze. `packs` are those that the destination has.
+    pub(super) fn check_prospects(&self, index: &Indexed, packs: &Listing) -> Result<(), Error> {
+        let mut blobs = self.listing.iter().flat_map(|entry| self.blobs_of(entry));
+        if blobs.any(|id| index.get_index_entry(&id).is_ok_and(|entry| !packs.contains_key(&entry.pack))) {
+            return Err(Error::Incomplete);
+        }
+        // The first pass finds the changes since the last backup, which say nothing about their rate.
+        if self.passes > 1 { self.staging.require(self.findings.growth_bytes) } else { Ok(()) }
+    }
+
+    /// Whether a chunk consists of a blob and of staged blocks.
+    pub(super) fn has_staged_changes(&self) -> bool {
+        self.contents.values().flat_map(|content| &content.chunks).any(|chunk| chunk.base != chunk.blob())
+    }
+
+    /// Uploads the chunks that were staged or cloned.
+    pub(super) fn upload(&mut self, packer: &Packer<'_>) -> Result<(), Error> {
+        let mut pending = Vec::new();
+        for (path, Content { chunks, clone, .. }) in &mut self.contents {
+            let clone = clone.as_ref();
+            let is_pending = |chunk: &Chunk| clone.is_some() || chunk.length > 0 && chunk.blob().is_none();
+            let chunks = chunks.iter_mut().enumerate().filter(|(_, chunk)| is_pending(chunk));
+            pending.extend(chunks.map(|(number, chunk)| (path, clone, number, chunk)));
+        }
+        let length = |clone: Option<_>, chunk: &Chunk| clone.map_or(chunk.length, |_| CHUNK_BYTES) as u64;
+        packer
+            .objects
+            .progress
+            .expect(pending.iter().map(|(_, clone, _, chunk)| length(*clone, chunk)).sum());
+        in_parallel(pending.into_iter(), |(path, clone, number, chunk)| {
+            packer.objects.progress.advance(length(clone, chunk));
+            let data = match clone {
+                Some(clone) => File::open(clone)
+                    .and_then(|file| pass::read(&file, number))
+                    .map_err(|error| pass::unreadable(path, &error))?,
+                None => {
+                    let current = || pass::read(&self.original.file(path).ok()??, number).ok();
+                    assemble(chunk, current, &self.staging, &packer.index)?
+                }
+            };
+            *chunk = pass::upload(packer, &data)?;
+            Ok(())
+        })
+    }
+
+    /// Returns the nodes of the last listing with their paths in the snapshot, in the order of restic's trees.
+    pub(super) fn nodes(&mut self) -> impl Iterator<Item = Result<(PathBuf, Node), Error>> {
+        self.listing.sort_by(|one, other| as_path(&one.path).cmp(as_path(&other.path)));
+        self.listing.iter().filter_map(|entry| self.node(entry).transpose())
+    }
+
+    /// Returns `None` for a file that was removed or emptied before it was read.
+    fn node(&self, entry: &Entry) -> Result<Option<(PathBuf, Node)>, Error> {
+        let path = self.path_of(&entry.path);
+        let mut node = node::from_entry(&path, entry)?;
+        node.content = node.is_file().then(|| self.blobs_of(entry));
+        let Some(content) = self.contents.get(&entry.path) else { return Ok(Some((path, node))) };
+        node.meta.size = content.chunks.iter().map(|chunk| chunk.length as u64).sum();
+        if content.version.is_none() {
+            node.meta.ctime = Some(UNSETTLED);
+        }
+        Ok((node.meta.size > 0).then_some((path, node)))
+    }
+
+    fn blobs_of(&self, entry: &Entry) -> Vec<DataId> {
+        match self.contents.get(&entry.path) {
+            Some(content) => content.chunks.iter().filter_map(|chunk| chunk.base.map(DataId::from)).collect(),
+            None => self.inherited.get(&identity(&entry.path, entry.version)).cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the path of an entry in the snapshot.
+    pub(super) fn path_of(&self, entry: &[u8]) -> PathBuf {
+        Path::new(&self.folder.path).join(as_path(entry))
+    }
 }
 
-fn pending(listing: &[Listed]) -> impl Iterator<Item = &Entry> {
-    listing.iter().filter(|listed| listed.is_pending).map(|listed| &listed.entry)
+/// Clones a large unsettled file (ioctl_ficlone(2)); `None` if it has to be read instead.
+fn clone(pass: &Pass<'_>, entry: &Entry) -> Option<PathBuf> {
+    if entry.is_settled || entry.version.size < MIN_CLONE_BYTES {
+        return None;
+    }
+    let path = pass.staging.directory.join(hash(&entry.path).to_hex());
+    let original = pass.original.file(&entry.path).ok()??;
+    let clone = File::create(&path).ok()?;
+    rustix::fs::ioctl_ficlone(&clone, &original).ok()?;
+    match pass.writers {
+        // This was only a trial. While a clone exists, writes to the original take space.
+        Writers::Running => fs::remove_file(&path).ok()?,
+        Writers::Stopped if version_of(&original).ok()? == entry.version => {}
+        Writers::Stopped if clone.metadata().ok()?.len() < entry.version.size => return None,
+        Writers::Stopped => drop(pass.findings.lock().changed.insert(entry.path.clone())),
+    }
+    Some(path)
 }
 
-fn fingerprint(path: &[u8], Version { inode, size, ctime }: Version) -> Id {
+/// Returns the content of a chunk. Its base is downloaded only if the `current` file no longer has the unstaged blocks.
+fn assemble(
+    chunk: &Chunk,
+    current: impl Fn() -> Option<Vec<u8>>,
+    staging: &Staging,
+    index: &Indexed,
+) -> Result<Vec<u8>, Error> {
+    if let Some(data) = chunk.assemble(chunk.base.and_then(|_| current()).unwrap_or_default(), staging)? {
+        return Ok(data);
+    }
+    let base = chunk.base.and_then(|id| index.cat_blob(BlobType::Data, &id.to_hex()).ok());
+    chunk.assemble(base.unwrap_or_default().into(), staging)?.ok_or(Error::Incomplete)
+}
+
+/// Identifies one version of a file.
+fn identity(path: &[u8], Version { inode, size, ctime }: Version) -> Id {
     let numbers = [inode, size, ctime.seconds as u64, ctime.nanoseconds.into()].map(u64::to_le_bytes);
     hash(&[numbers.as_flattened(), path].concat())
 }

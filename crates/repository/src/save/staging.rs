@@ -1,63 +1,83 @@
-//! The source of the staging directory: chosen files, named by their inodes.
-//!
-//! Only the content is staged. So the copy needs no directories, and hard links and renames cost nothing.
+//! The local place for blocks that are uploaded after the freeze: one sparse file, with a slot for each chunk.
 
-use std::collections::BTreeMap;
 use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use rustix::process::{getegid, geteuid};
-use volumes::{Attributes, Entry, Error, LocalVolume, Piece, Source, Time, Wanted, Writers};
+use rustix::fs::{MemfdFlags, memfd_create};
+use volumes::Space;
 
-pub(super) struct ByInode<'a> {
-    original: &'a LocalVolume,
-    entries: BTreeMap<Vec<u8>, &'a Entry>,
+use crate::access::CHUNK_BYTES;
+use crate::error::Error;
+
+/// A disk with less room is replaced by this much memory, so that a full disk can be backed up.
+const MEMORY_BYTES: u64 = 32 << 20;
+
+pub(super) struct Staging {
+    pub(super) directory: PathBuf,
+    file: File,
+    /// `None` if the file is in memory.
+    disk: Option<Space>,
+    slots: AtomicU64,
+    used_bytes: AtomicU64,
 }
 
-/// Returns the name of a file's copy.
-pub(super) fn name(entry: &Entry) -> String {
-    entry.version.inode.to_string()
-}
+impl Staging {
+    pub(super) fn create(directory: &Path) -> Result<Staging, Error> {
+        let space = Space::around(directory)?;
+        let disk = (space.room()? > MEMORY_BYTES).then_some(space);
+        let file = match disk {
+            Some(_) => File::create_new(directory.join("blocks")),
+            None => memfd_create("blocks", MemfdFlags::CLOEXEC).map(File::from).map_err(io::Error::from),
+        };
+        let file = file.map_err(|error| failed(directory, &error))?;
+        Ok(Staging { directory: directory.to_owned(), file, disk, slots: 0.into(), used_bytes: 0.into() })
+    }
 
-impl<'a> ByInode<'a> {
-    pub(super) fn new(
-        original: &'a LocalVolume,
-        root: &'a Entry,
-        files: impl Iterator<Item = &'a Entry>,
-    ) -> ByInode<'a> {
-        let files = files.map(|entry| (name(entry).into(), entry));
-        ByInode { original, entries: files.chain([(Vec::new(), root)]).collect() }
+    /// Returns the offset of an unused slot.
+    pub(super) fn new_slot(&self) -> u64 {
+        self.slots.fetch_add(1, Relaxed) * CHUNK_BYTES as u64
+    }
+
+    fn room(&self) -> Result<u64, Error> {
+        let in_memory = MEMORY_BYTES.saturating_sub(self.used_bytes.load(Relaxed));
+        Ok(self.disk.as_ref().map_or(Ok(in_memory), Space::room)?)
+    }
+
+    /// Returns the share of the available room that is used.
+    pub(super) fn used_percent(&self) -> Result<u64, Error> {
+        let used = self.used_bytes.load(Relaxed);
+        Ok((used * 100).checked_div(used.saturating_add(self.room()?)).unwrap_or(100))
+    }
+
+    /// Fails unless this many further bytes fit.
+    pub(super) fn require(&self, bytes: u64) -> Result<(), Error> {
+        if bytes <= self.room()? {
+            return Ok(());
+        }
+        let needed_mib = (self.used_bytes.load(Relaxed) + bytes).div_ceil(1 << 20);
+        let disk = self.directory.parent().unwrap_or(&self.directory);
+        Err(Error::NoRoom(format!("no room for {needed_mib} MiB in {}", disk.display())))
+    }
+
+    /// Counts bytes that are about to be written to new places. Fails unless they fit.
+    pub(super) fn take(&self, bytes: u64) -> Result<(), Error> {
+        self.require(bytes)?;
+        self.used_bytes.fetch_add(bytes, Relaxed);
+        Ok(())
+    }
+
+    pub(super) fn write(&self, block: &[u8], offset: u64) -> Result<(), Error> {
+        self.file.write_all_at(block, offset).map_err(|error| failed(&self.directory, &error))
+    }
+
+    pub(super) fn read(&self, block: &mut [u8], offset: u64) -> Result<(), Error> {
+        self.file.read_exact_at(block, offset).map_err(|error| failed(&self.directory, &error))
     }
 }
 
-impl Source for ByInode<'_> {
-    fn list(
-        &self,
-        _: Writers,
-        receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
-        let entries = self.entries.iter().map(|(name, &entry)| Entry {
-            path: name.clone(),
-            attributes: Attributes { mode: 0o700, uid, gid, mtime: Time::default(), xattrs: Vec::new() },
-            links: 1,
-            // The directory always counts as changed, so that the copies of deleted files are removed.
-            is_settled: entry.is_settled && !entry.is_directory(),
-            ..entry.clone()
-        });
-        receive(entries.collect())
-    }
-
-    fn read(
-        &self,
-        wanted: &[Wanted],
-        receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let original =
-            |range: &Wanted| Wanted { path: self.entries[&range.path].path.clone(), ..range.clone() };
-        self.original.read(&Vec::from_iter(wanted.iter().map(original)), receive)
-    }
-
-    fn file(&self, name: &[u8]) -> Result<Option<File>, Error> {
-        self.original.file(&self.entries[name].path)
-    }
+fn failed(directory: &Path, error: &io::Error) -> Error {
+    Error::Files(format!("cannot keep changed blocks in {}: {error}", directory.display()))
 }

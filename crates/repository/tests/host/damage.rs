@@ -25,7 +25,6 @@ fn the_backup_after_a_check_repairs_damage() {
         (DATA_PACK, "rm $f"),
         (DATA_PACK, "truncate -s 2 $f"),
         ("ls -S $REPO/data/*/* | sed -n 2p", OVERWRITE),
-        ("ls -S $REPO/data/*/* | sed -n 3p", OVERWRITE),
         ("ls -S $REPO/index/* | head -1", OVERWRITE),
     ] {
         site.shell("rm -r $REPO; cp -a ../intact $REPO");

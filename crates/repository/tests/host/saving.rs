@@ -1,15 +1,17 @@
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use repository::{Error, Folder, Observer};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
-use crate::site::{Event, Hook, Site, folder, hook, quiet, settle};
+use crate::site::{Event, Hook, PATH, Site, folder, hook, quiet, settle};
 use crate::snapshot::assert_equal;
 
 /// Runs one script just before the freeze, and one just after it.
@@ -20,6 +22,10 @@ fn writer(site: &Site, before: &'static str, after: &'static str) -> Arc<Hook> {
         Event::Thaw => drop(site.shell(after)),
         Event::Progress => {}
     })
+}
+
+fn never_frozen() -> Arc<Hook> {
+    hook(|event| assert!(event != Event::Freeze))
 }
 
 #[test]
@@ -53,17 +59,20 @@ fn swapped_files_with_equal_sizes_and_times_are_told_apart() {
 }
 
 #[test]
-fn fresh_uploads_that_fill_most_of_the_disk_are_read_once() {
+fn files_that_fill_most_of_the_disk_need_room_only_for_their_changes() {
     let site = Site::on_disk("ext4 -m 0", "64M");
     site.shell(
         "while [ $(df --output=pcent . | tr -dc 0-9) -lt 80 ]; do ((++i)); head -c 4M /dev/urandom >$i; done",
     );
+    site.assert_restores(&site.save());
+    settle();
     let [first, second] = [quiet(), quiet()];
     assert_eq!(site.try_save(first.clone()).unwrap().bytes, first.done_bytes.load(Relaxed));
     site.shell("echo new >new");
     site.assert_restores(&site.try_save(second.clone()).unwrap().id);
-    assert_eq!(second.done_bytes.load(Relaxed), 4);
-    assert!(matches!(site.try_save(writer(&site, "touch *", "")), Err(Error::NoRoom(_))));
+    assert!(second.done_bytes.load(Relaxed) < 100);
+    site.assert_restores(&site.try_save(writer(&site, "touch *", "")).unwrap().id);
+    assert!(matches!(site.try_save(writer(&site, "shred -n 1 *", "")), Err(Error::NoRoom(_))));
 }
 
 #[test]
@@ -95,7 +104,7 @@ fn a_full_destination_fails_the_backup() {
     let site = Site::new();
     site.shell("mount --mkdir -t tmpfs -o size=1M tmpfs $REPO/../small; cd $REPO; cp -r . ../small; mount --bind ../small .");
     site.random_file("big", "150M");
-    let message = site.try_save(quiet()).unwrap_err().to_string();
+    let message = site.try_save(never_frozen()).unwrap_err().to_string();
     assert!(message.ends_with("free space there"), "{message}");
     assert_eq!(site.open().snapshots().unwrap(), []);
 }
@@ -151,4 +160,110 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         site.prune(&[], Duration::ZERO).unwrap();
     }
     site.restic("check --read-data");
+}
+
+#[test]
+fn a_busy_database_that_fills_most_of_the_disk_is_saved_as_it_was_frozen() {
+    let site = Site::on_disk("ext4 -m 0", "64M");
+    site.random_file("db", "44M");
+    let database = File::options().write(true).open(site.data().join("db")).unwrap();
+    let is_frozen = AtomicBool::new(false);
+    let round = AtomicU32::new(0);
+    let other = site.clone();
+    // Each chunk changes before the freeze. Half of them change after it too, so that their blobs are downloaded.
+    let observer = hook(move |event| {
+        let round = u64::from(round.fetch_add(1, Relaxed));
+        let write = |chunk: u64, page: u64| {
+            database.write_all_at(&round.to_le_bytes(), (chunk << 19) + (page << 13)).unwrap()
+        };
+        match event {
+            Event::Progress if is_frozen.load(Relaxed) => {}
+            Event::Progress => write(round % 88, round % 7),
+            Event::Freeze => {
+                (0..88).for_each(|chunk| write(chunk, 20));
+                other.shell("cp -aT . ../../then");
+                is_frozen.store(true, Relaxed);
+            }
+            Event::Thaw => {
+                (0..44).for_each(|chunk| write(chunk, 40));
+                is_frozen.store(false, Relaxed);
+            }
+        }
+    });
+    for _ in 0..2 {
+        let saved = site.try_save(observer.clone()).unwrap();
+        assert_eq!(saved.tags, site.order().tags);
+        assert_equal(&site.root.join("then"), &site.restore(&saved.id, "").unwrap());
+    }
+    site.restic("check --read-data");
+}
+
+#[test]
+fn files_that_change_their_sizes_between_passes_are_exact() {
+    let site = Site::new();
+    site.shell("for name in a b c d e f g; do head -c 1100K /dev/urandom >$name; done; truncate -s 2M h");
+    let before =
+        "truncate -s 528K a; truncate -s 1000 b; echo more >>c; truncate -s 3M d; fallocate -p -l 600K e
+        mv f g; mkdir f; echo 1 1<>h; cp -a . ../../then";
+    let saved = site.try_save(writer(&site, before, "shred -n 1 d e h; rm b c")).unwrap();
+    assert_equal(&site.root.join("then"), &site.restore(&saved.id, "").unwrap());
+    site.restic("check --read-data");
+}
+
+#[test]
+fn files_that_change_during_the_freeze_are_stored_and_named() {
+    let site = Site::new();
+    let is_frozen = AtomicBool::new(false);
+    let other = site.clone();
+    let observer = hook(move |event| match event {
+        Event::Freeze => {
+            other.shell("echo 1 | tee calm gone log");
+            is_frozen.store(true, Relaxed);
+        }
+        // The first report follows the listing.
+        Event::Progress if is_frozen.swap(false, Relaxed) => drop(other.shell("echo 2 >>log; rm gone")),
+        Event::Progress | Event::Thaw => {}
+    });
+    let saved = site.try_save(observer).unwrap();
+    assert_eq!(saved.tags[1..], ["gone", "log"].map(|name| format!("changed={PATH}/{name}")));
+    assert_eq!(site.restic(&format!("dump latest {PATH}/log")), "1\n2");
+    assert_eq!(site.restore(&saved.id, "").unwrap().read_dir().unwrap().count(), 2);
+}
+
+#[test]
+fn unreadable_folders_are_skipped_and_the_others_are_stored_with_their_records() {
+    let site = Site::new();
+    site.shell("echo deploys >../record; mkdir ../early ../late; mount --mkdir -t tmpfs none ../early/other");
+    let mut order = site.order();
+    order.folders[0].record = Some(site.root.join("disk/record"));
+    for name in ["absent", "early", "late"] {
+        let directory = site.root.join("disk").join(name);
+        order.folders.push(Folder { path: format!("/{name}"), directory, ..site.order().folders.remove(0) });
+    }
+    let observer = writer(&site, "mount --mkdir -t tmpfs none ../late/other", "");
+    assert_eq!(site.open().save(&order, observer.clone()).unwrap().paths, [PATH]);
+    assert!(observer.skipped.lock().iter().map(|(path, _)| path).eq(["/absent", "/early", "/late"]));
+    assert_eq!(site.restic(&format!("dump latest {PATH}/.wharf-supplied")), "deploys");
+}
+
+#[test]
+fn a_destination_that_refuses_writes_or_lacks_packs_fails_before_the_freeze() {
+    for script in ["mount --bind -o ro $REPO $REPO", "rm $(ls -S $REPO/data/*/* | head -1)"] {
+        let site = Site::new();
+        site.random_file("file", "100K");
+        site.save();
+        site.shell(script);
+        site.try_save(never_frozen()).unwrap_err();
+    }
+}
+
+#[test]
+fn an_interrupted_backup_does_not_upload_its_packs_again() {
+    let site = Site::new();
+    site.shell("mount --mkdir -t tmpfs -o size=35M tmpfs $REPO/data");
+    site.random_file("big", "40M");
+    settle();
+    site.try_save(never_frozen()).unwrap_err();
+    site.shell("mount -o remount,size=42M $REPO/data");
+    site.assert_restores(&site.save());
 }

@@ -26,10 +26,11 @@ pub enum Event {
 pub struct Hook {
     call: Box<dyn Fn(Event) + Send + Sync>,
     pub done_bytes: AtomicU64,
+    pub skipped: parking_lot::Mutex<Vec<(String, Error)>>,
 }
 
 pub fn hook(call: impl Fn(Event) + Send + Sync + 'static) -> Arc<Hook> {
-    Arc::new(Hook { call: Box::new(call), done_bytes: AtomicU64::new(0) })
+    Arc::new(Hook { call: Box::new(call), done_bytes: AtomicU64::new(0), skipped: Vec::new().into() })
 }
 
 pub fn quiet() -> Arc<Hook> {
@@ -40,6 +41,10 @@ impl Observer for Hook {
     fn progress(&self, done_bytes: u64, _: u64) {
         self.done_bytes.fetch_max(done_bytes, Relaxed);
         (self.call)(Event::Progress);
+    }
+
+    fn skipped(&self, path: &str, reason: &Error) {
+        self.skipped.lock().push((path.to_owned(), reason.clone()));
     }
 
     fn freeze(&self) -> Result<(), String> {

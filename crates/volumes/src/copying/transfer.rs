@@ -14,8 +14,8 @@ use super::Progress;
 use super::jobs::{self, Job, Part};
 use super::known::Known;
 
-/// Enough to keep two nodes and the network busy. More would make disks seek.
-const THREADS: usize = 4;
+/// The threads of a pass: enough to keep two nodes and the network busy. More would make disks seek.
+pub const THREADS: usize = 4;
 
 struct Transfer<'a> {
     target: &'a Target,
@@ -37,7 +37,7 @@ pub(super) fn run(
         let reusable = target.claim(&job.names)?;
         job.reusable.store(reusable, Ordering::Relaxed);
         job.hashes.truncate(reusable);
-        Ok(())
+        Ok::<_, Error>(())
     })?;
     let transfer = Transfer { target, source, writers, known: Mutex::new(known), progress };
     in_parallel(jobs::requests(jobs), |parts| transfer.copy(&parts))
@@ -129,10 +129,10 @@ impl Transfer<'_> {
 }
 
 /// Executes `work` for each item with several threads. The first error stops all threads.
-fn in_parallel<T: Send>(
+pub fn in_parallel<T: Send, E: Send>(
     items: impl Iterator<Item = T> + Send,
-    work: impl Fn(T) -> Result<(), Error> + Sync,
-) -> Result<(), Error> {
+    work: impl Fn(T) -> Result<(), E> + Sync,
+) -> Result<(), E> {
     let items = Mutex::new(items);
     let failed = Mutex::new(None);
     let run = || {

@@ -56,6 +56,7 @@ impl Job {
         copies: &[(VolumeKey, CopyId)],
     ) -> Result<(), StreamError> {
         let mut frozen = None;
+        let mut delayed = Vec::new();
         loop {
             self.wait_for_report(child, socket)?;
             let Ok(v1::BackupReport { report: Some(report) }) = worker::receive(socket) else {
@@ -72,9 +73,11 @@ impl Job {
                         frozen.thaw()?;
                     }
                     socket.write_all(&[0])?;
+                    delayed.drain(..).try_for_each(|report| self.report(report))?;
                 }
                 // A slow leader must not prolong the freeze.
                 Report::Progress(_) if frozen.is_some() => {}
+                Report::Skipped(_) if frozen.is_some() => delayed.push(report),
                 Report::Files(list) => write_list(&list, &self.output)?,
                 Report::Error(message) => return Err(StreamError::Failed(message)),
                 Report::Progress(_) | Report::MasterKey(_) | Report::Snapshot(_) | Report::Skipped(_) => {

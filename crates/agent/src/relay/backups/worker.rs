@@ -17,7 +17,7 @@ use prost::Message;
 use proto::v1::{
     self,
     backup_job::{Folder, Work},
-    backup_report::{Progress, Report, Snapshot},
+    backup_report::{Progress, Report, Skipped, Snapshot},
 };
 use repository::{Access, Observer, Storage};
 
@@ -30,6 +30,7 @@ const KEEP_UNUSED: Duration = Duration::from_secs(23 * 3_600);
 /// Daily checks read everything in a month.
 const CHECKED_PARTS: u32 = 30;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+const NICENESS: i32 = 10;
 
 struct Agent {
     /// With the time of the last report.
@@ -39,7 +40,7 @@ struct Agent {
 
 pub fn run() -> io::Result<ExitCode> {
     // Replicas have precedence for processors and memory.
-    rustix::process::nice(10)?;
+    rustix::process::nice(NICENESS)?;
     std::fs::write("/proc/self/oom_score_adj", "1000")?;
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (job, (answer, answers)) = (receive(&socket)?, mpsc::channel());
@@ -154,11 +155,20 @@ impl Observer for Agent {
     }
 
     fn freeze(&self) -> Result<(), String> {
+        // Replicas now wait for this thread, and for those that it starts. A refusal only prolongs that.
+        let _ = rustix::process::nice(-NICENESS);
         self.ask(Report::Freeze(true))
     }
 
     fn thaw(&self) -> Result<(), String> {
-        self.ask(Report::Freeze(false))
+        let thawed = self.ask(Report::Freeze(false));
+        let _ = rustix::process::nice(NICENESS);
+        thawed
+    }
+
+    fn skipped(&self, path: &str, reason: &repository::Error) {
+        let _ = self
+            .report(Report::Skipped(Skipped { subject: path.to_owned(), failure: Some(reason.to_string()) }));
     }
 }
 
