@@ -245,14 +245,17 @@ impl Host {
     /// orphans, and adopted ones whose specs could not be loaded.
     pub(super) fn containers_with(&self, id: CopyId) -> Result<Vec<runtime::ContainerId>, runtime::Error> {
         if let Some(folder) = self.folder_of(id) {
-            return self
-                .runtime
-                .running_with(|source| source.canonicalize().is_ok_and(|it| it.starts_with(&folder)));
+            // As in `HostFolder::overlaps`, a writer can also mount a folder above this one.
+            return self.runtime.running_with(|source, is_writable| {
+                source.canonicalize().is_ok_and(|source| {
+                    source.starts_with(&folder) || is_writable && folder.starts_with(source)
+                })
+            });
         }
         let end = format!(".{id}");
         let is_copy =
             |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().ends_with(&end));
-        self.runtime.running_with(is_copy)
+        self.runtime.running_with(|source, _| is_copy(source))
     }
 
     /// Returns the directory of a copy as the source of a pass. The last pass is refused while a container runs with

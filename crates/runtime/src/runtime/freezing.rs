@@ -18,10 +18,12 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Runtime {
     /// Returns the running containers that mount certain paths of the host, including containers that an earlier agent
-    /// process started.
-    pub fn running_with(&self, is_meant: impl Fn(&Path) -> bool) -> Result<Vec<ContainerId>, Error> {
-        let is_meant =
-            |mount: &MountPlan| matches!(&mount.kind, MountKind::Bind { source, .. } if is_meant(source));
+    /// process started. `is_meant` also learns whether the mount is writable.
+    pub fn running_with(&self, is_meant: impl Fn(&Path, bool) -> bool) -> Result<Vec<ContainerId>, Error> {
+        let is_meant = |mount: &MountPlan| {
+            let is_writable = mount.set & libc::MOUNT_ATTR_RDONLY == 0;
+            matches!(&mount.kind, MountKind::Bind { source, .. } if is_meant(source, is_writable))
+        };
         let mut found = Vec::new();
         for container in self.list()? {
             let id = container.id;

@@ -60,7 +60,7 @@ fn no_process_of_a_frozen_container_writes(host: &Host) {
         ExecRequest { id: writer.id.clone(), process: serde_json::from_value(process).unwrap(), stdio };
     let _exec = host.runtime.exec(&request).unwrap();
     writer.await_write("exec");
-    let ids = host.runtime.running_with(|path| path == writer.volume).unwrap();
+    let ids = host.runtime.running_with(|path, is_writable| is_writable && path == writer.volume).unwrap();
     assert_eq!(ids, std::slice::from_ref(&writer.id));
 
     let freeze = host.runtime.freeze(&ids, DEADLINE).unwrap();
