@@ -1,8 +1,11 @@
 //! Restores and lists the files of a snapshot. The snapshot is a source for `volumes`, which does all writing.
 //!
 //! restic's format does not record holes, so all pages of zeros become holes.
+//!
+//! A restore continues an interrupted one without any record of it: a chunk of the target that has the right hash stays.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustic_core::repofile::{BlobType, Node};
 use rustic_core::{DataId, FileType, Id, TreeId};
-use volumes::{Content, Copying, Entry, Piece, Source, Wanted, Writers};
+use volumes::{Content, Copying, Entry, LocalVolume, Piece, Source, Wanted, Writers, read_block};
 
 use crate::access::{CHUNK_BYTES, Repository};
 use crate::backend::Backend;
@@ -28,8 +31,8 @@ const SECTION_BYTES: u32 = 4 << 20;
 const MAX_GAP_BYTES: u32 = 1 << 20;
 
 impl Repository {
-    /// Restores the folder `path` durably into an empty directory, which gets the folder's attributes. `only` is empty,
-    /// or the relative path of the one file or folder to restore.
+    /// Makes a directory durably equal to the folder `path`, and fetches only what it lacks. `only` is empty, or the
+    /// relative path of the one file or folder to restore.
     pub fn restore(
         self,
         snapshot: &str,
@@ -40,19 +43,20 @@ impl Repository {
     ) -> Result<(), Error> {
         self.objects().progress.report_to(observer);
         let mut copying = Copying::new(directory)?;
-        if !directory.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
-            return Err(Error::Files(format!("{directory:?} is not empty; restore into an empty directory")));
-        }
         let only = relative(only)?;
         self.run(|| {
-            let (index, (entries, contents)) =
-                self.read_trees(snapshot, |index, root| list(index, root, path, &only))?;
-            self.objects().progress.expect(entries.iter().map(|entry| entry.version.size).sum());
-            let source = Stored { backend: &self.backend, index, entries: Mutex::new(entries), contents };
-            copying.pass(&source, Writers::Stopped)?;
+            copying.pass(&self.stored(snapshot, path, &only, directory)?, Writers::Stopped)?;
             self.objects().progress.expect(0);
             Ok(())
         })
+    }
+
+    fn stored(&self, snapshot: &str, path: &str, only: &Path, target: &Path) -> Result<Stored<'_>, Error> {
+        let (index, (entries, contents)) =
+            self.read_trees(snapshot, |index, root| list(index, root, path, only))?;
+        self.objects().progress.expect(entries.iter().map(|entry| entry.version.size).sum());
+        let target = LocalVolume::open(target)?;
+        Ok(Stored { backend: &self.backend, index, entries: Mutex::new(entries), contents, target })
     }
 
     /// Describes the entries directly in the folder `only` below `path`, or the file `only`.
@@ -77,7 +81,11 @@ impl Repository {
         snapshot: &str,
         read: impl Fn(&Indexed, TreeId) -> Result<T, Error>,
     ) -> Result<(Indexed, T), Error> {
-        let root = self.root_of(snapshot)?;
+        let root = self.root_of(snapshot).or_else(|missing| {
+            let listed = self.objects().list(FileType::Snapshot)?;
+            let exists = snapshot.parse().is_ok_and(|id: Id| listed.contains_key(&id));
+            Err(if exists { Error::Data(format!("the snapshot {snapshot} is damaged")) } else { missing })
+        })?;
         let attempt = |index: Indexed| read(&index, root).map(|result| (index, result));
         match self.load_index().and_then(attempt) {
             Err(Error::Data(_)) => {}
@@ -134,12 +142,13 @@ fn list(index: &Indexed, root: TreeId, folder: &str, only: &Path) -> Result<(Vec
     Ok((entries, contents))
 }
 
-/// A folder of a snapshot, as the source of one pass into an empty directory.
+/// A folder of a snapshot, as the source of one pass.
 struct Stored<'a> {
     backend: &'a Backend,
     index: Indexed,
     entries: Mutex<Vec<Entry>>,
     contents: Contents,
+    target: LocalVolume,
 }
 
 /// A blob that a request needs.
@@ -152,20 +161,36 @@ struct Needed {
 }
 
 impl Stored<'_> {
-    /// Returns the blobs of a request, in the order of the packs.
-    fn locate(&self, request: &[Wanted]) -> Result<Vec<Needed>, Error> {
+    /// Returns the blobs of a request that the target lacks, in the order of the packs, and the holes that erase its
+    /// wrong content.
+    fn locate(&self, request: &[Wanted]) -> Result<(Vec<Needed>, Vec<Piece>), Error> {
         let mut needed = Vec::new();
-        for (wanted, Wanted { path, offset, length, .. }) in request.iter().enumerate() {
+        let mut holes = Vec::new();
+        for (wanted, Wanted { path, offset, length, hashes, .. }) in request.iter().enumerate() {
+            let present = if hashes.is_empty() { None } else { self.target.file(path)? };
+            let mut erase = |range: Range<u64>| {
+                if present.is_some() && !range.is_empty() {
+                    let content = Content::Hole(range.end - range.start);
+                    holes.push(Piece { wanted: wanted as u32, offset: range.start, content });
+                }
+            };
+            let mut kept_until = *offset;
             let blobs = &self.contents[path];
             let blobs = blobs[blobs.partition_point(|(range, _)| range.end <= *offset)..].iter().cloned();
             for (in_file, id) in blobs.take_while(|(range, _)| range.start < offset + length) {
+                if present.as_ref().is_some_and(|file| has_blob(file, &in_file, id)) {
+                    erase(kept_until..in_file.start);
+                    kept_until = in_file.end;
+                    continue;
+                }
                 let entry = self.index.get_index_entry(&id)?;
                 let in_pack = entry.location.offset..entry.location.offset + entry.location.length;
                 needed.push(Needed { id, pack: *entry.pack, in_pack, wanted, in_file });
             }
+            erase(kept_until..offset + length);
         }
         needed.sort_by_key(|blob| (blob.pack, blob.in_pack.start));
-        Ok(needed)
+        Ok((needed, holes))
     }
 
     /// Returns the wanted part of a blob, without pages of zeros.
@@ -195,6 +220,11 @@ impl Stored<'_> {
     }
 }
 
+fn has_blob(file: &File, range: &Range<u64>, id: DataId) -> bool {
+    let mut data = vec![0; (range.end - range.start) as usize];
+    read_block(file, &mut data, range.start).is_ok() && hash(&data) == *id
+}
+
 impl Source for Stored<'_> {
     fn list(
         &self,
@@ -213,7 +243,9 @@ impl Source for Stored<'_> {
         let are_close = |a: &Needed, b: &Needed| {
             section(a) == section(b) && b.in_pack.start <= a.in_pack.end + MAX_GAP_BYTES
         };
-        for blobs in self.locate(wanted).map_err(volumes::Error::source)?.chunk_by(are_close) {
+        let (needed, holes) = self.locate(wanted).map_err(volumes::Error::source)?;
+        receive(holes)?;
+        for blobs in needed.chunk_by(are_close) {
             let range = blobs[0].in_pack.start..blobs[blobs.len() - 1].in_pack.end;
             self.backend.prefetch(blobs[0].pack, range).map_err(volumes::Error::source)?;
             for blob in blobs {

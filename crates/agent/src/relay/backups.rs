@@ -128,21 +128,19 @@ impl Job {
 
     fn restore_volume(&self, key: &VolumeKey, folder: Folder) -> Result<(), StreamError> {
         let id = CopyId(folder.copy);
+        let _no_starts = self.host.lock_exclusively(key, id)?;
         // An earlier attempt may have left a part of the data, or all of it.
         let (path, stage) = self.host.create_partial_copy(key, id)?;
         if stage != Stage::Partial {
             return Ok(());
         }
-        self.host.clear_partial_copy(key, id)?;
-        let lock = self.host.lock_exclusively(key, id)?;
-        match self.fetch(folder, &path) {
-            Ok(()) => Ok(self.host.set_stage(key, id, Stage::Complete)?),
-            Err(error) => {
-                drop(lock);
-                self.host.remove_copy(id)?;
-                Err(error)
-            }
+        // An earlier version of the agent starts containers without changing the stage.
+        if self.host.runs_with_copy(id) {
+            return Err(volumes::Error::Used { path }.into());
         }
+        // After a failure, the copy stays for the next attempt, until the leader discards it.
+        self.fetch(folder, &path)?;
+        Ok(self.host.set_stage(key, id, Stage::Complete)?)
     }
 
     /// Sends the state, or the archive or the list of a part of a volume.

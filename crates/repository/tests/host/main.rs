@@ -4,6 +4,7 @@
 
 mod damage;
 mod pruning;
+mod restoring;
 mod saving;
 mod storages;
 
