@@ -31,6 +31,9 @@ pub enum Error {
         "the blocks that change during the backup need a temporary copy, but there is {0}; free space, stop the service for the backup, or use a file system with reflinks (XFS, btrfs)"
     )]
     NoRoom(String),
+    /// A restore does not fit. Callers add advice, which depends on what is restored.
+    #[error("{0}")]
+    NoSpace(volumes::Shortage),
     #[error("the service could not be kept frozen: {0}")]
     Freeze(String),
     #[error(
@@ -63,6 +66,9 @@ impl From<Error> for Box<RusticError> {
 
 impl From<volumes::Error> for Error {
     fn from(error: volumes::Error) -> Error {
+        if let volumes::Error::NoSpace(shortage) = error {
+            return Error::NoSpace(shortage);
+        }
         let own = std::error::Error::source(&error).and_then(|source| source.downcast_ref());
         own.cloned().unwrap_or_else(|| Error::Files(one_line(&chain(&error))))
     }

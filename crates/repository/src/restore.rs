@@ -51,6 +51,24 @@ impl Repository {
         })
     }
 
+    /// Checks that the folder `path` is intact, and fits into `directory` once `replaced` is deleted. For the bytes, see
+    /// [`Copying::rehearse`].
+    pub fn rehearse(
+        self,
+        snapshot: &str,
+        path: &str,
+        directory: &Path,
+        replaced: &Path,
+        promised_bytes: u64,
+        observer: Arc<dyn Observer>,
+    ) -> Result<u64, Error> {
+        self.objects().progress.report_to(observer);
+        self.run(|| {
+            let stored = self.stored(snapshot, path, Path::new(""), directory)?;
+            Ok(Copying::new(directory)?.rehearse(&stored, replaced, promised_bytes)?)
+        })
+    }
+
     fn stored(&self, snapshot: &str, path: &str, only: &Path, target: &Path) -> Result<Stored<'_>, Error> {
         let (index, (entries, contents)) =
             self.read_trees(snapshot, |index, root| list(index, root, path, only))?;

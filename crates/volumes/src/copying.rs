@@ -45,6 +45,7 @@
 mod hashes;
 mod jobs;
 mod known;
+mod rehearsal;
 mod transfer;
 
 use std::collections::HashMap;

@@ -55,6 +55,10 @@ pub enum Error {
         mark.display()
     )]
     Partial { path: PathBuf, mark: PathBuf },
+    #[error("{} is a folder of the host, which wharf never deletes; restore without --in-place", path.display())]
+    HostFolder { path: PathBuf },
+    #[error("a container still runs with {}; stop it with `wharf scale SERVICE 0 --wait` first", path.display())]
+    InUse { path: PathBuf },
     #[error("{} is being deleted", path.display())]
     Removing { path: PathBuf },
     #[error("a container still runs with {}, so its files can still change", path.display())]

@@ -67,14 +67,21 @@ impl Space {
         if bytes == 0 { Ok(()) } else { self.take(bytes, 0) }
     }
 
-    /// Fails if `needed` bytes do not fit. Otherwise counts `written` of the announced bytes.
-    fn take(&self, needed: u64, written: u64) -> Result<(), Error> {
+    /// Fails if `needed` bytes do not fit after `freed` ones were deleted.
+    pub(crate) fn require(&self, needed: u64, freed: u64) -> Result<(), Error> {
         let (free_bytes, reserve_bytes) = self.free_and_reserve()?;
+        let free_bytes = free_bytes.saturating_add(freed);
         if needed > free_bytes.saturating_sub(reserve_bytes) {
             let needed_bytes = needed.max(self.expected.load(Ordering::Relaxed));
             let path = self.path.clone();
             return Err(Error::NoSpace(Shortage { path, needed_bytes, free_bytes, reserve_bytes }));
         }
+        Ok(())
+    }
+
+    /// Fails if `needed` bytes do not fit. Otherwise counts `written` of the announced bytes.
+    fn take(&self, needed: u64, written: u64) -> Result<(), Error> {
+        self.require(needed, 0)?;
         let left = |expected: u64| Some(expected.saturating_sub(written));
         // The function always returns a value, so the update cannot fail.
         let _ = self.expected.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);

@@ -32,6 +32,21 @@ pub(super) enum Moment {
     Start,
 }
 
+/// A copy that a restore replaces. Nothing starts with it or reads it meanwhile.
+pub(crate) struct Replaced<'a> {
+    /// Its directory; `None` if an earlier attempt has given it up.
+    pub(crate) data: Option<PathBuf>,
+    host: &'a Host,
+    name: CopyName,
+    _lock: CopyLock<'a>,
+}
+
+impl Replaced<'_> {
+    pub(crate) fn give_up(self) -> Result<(), Error> {
+        self.host.volumes.give_up(&self.name)
+    }
+}
+
 impl Host {
     /// Creates the volumes of a replica that do not exist yet, and sets their size limits. Returns notes for users.
     /// `image_of` returns the image and the user of each container.
@@ -205,6 +220,28 @@ impl Host {
         let _lock = self.lock_exclusively(key, id)?;
         // An earlier version of the agent starts containers without changing the stage.
         if self.runs_with_copy(id) { Ok(()) } else { self.volumes.clear_partial(&copy_name(key, id)?) }
+    }
+
+    /// Reserves a copy that a restore is going to replace; `None` if this node does not have it.
+    pub(crate) fn lock_for_replacing(
+        &self,
+        key: &VolumeKey,
+        id: CopyId,
+    ) -> Result<Option<Replaced<'_>>, Error> {
+        let name = copy_name(key, id)?;
+        let path = self.volumes.path(&name);
+        if id.is_host_folder() {
+            return Err(Error::HostFolder { path: self.folder_of(id).unwrap_or(path) });
+        }
+        let lock = self.lock_copy(key, id, Access::Delete)?;
+        if self.runs_with_copy(id) {
+            return Err(Error::InUse { path });
+        }
+        if !self.volumes.exists(&name)? {
+            return Ok(None);
+        }
+        let data = (self.volumes.stage(&name)? != Stage::Partial).then_some(path);
+        Ok(Some(Replaced { data, host: self, name, _lock: lock }))
     }
 
     pub(crate) fn create_temporary_copy(&self) -> Result<Temporary, Error> {

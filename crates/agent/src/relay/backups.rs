@@ -60,7 +60,10 @@ pub(super) async fn serve(
         let job = Job { host, access, output };
         match work {
             Work::Save(save) => job.save(save, state),
-            Work::Restore(all) => all.folders.into_iter().try_for_each(|folder| job.restore(folder, &events)),
+            Work::Restore(all) => {
+                job.make_room(&all.folders)?;
+                all.folders.into_iter().try_for_each(|folder| job.restore(folder, &events))
+            }
             Work::Read(folder) => job.read(folder),
             Work::Unlock(_)
             | Work::Probe(_)
@@ -110,6 +113,30 @@ impl Job {
             temporaries.push(staging);
         }
         if save.folders.is_empty() { Ok(()) } else { self.run(Work::Save(save), &copies) }
+    }
+
+    /// Gives up the copies that restores in place replace, once all their backups are known to be intact and to fit.
+    fn make_room(&self, folders: &[Folder]) -> Result<(), StreamError> {
+        let mut replaced = Vec::new();
+        let mut rehearsals = Vec::new();
+        for folder in folders {
+            let BackupSubject::Volume(key) = folder.subject.parse()? else { continue };
+            let Some(old) = folder.replaces else { continue };
+            let (path, stage) = self.host.create_partial_copy(&key, CopyId(folder.copy))?;
+            if stage == Stage::Partial
+                && let Some(old) = self.host.lock_for_replacing(&key, CopyId(old))?
+            {
+                if let Some(data) = &old.data {
+                    let replaced_directory = Some(text(data));
+                    rehearsals.push(Folder { directory: text(&path), replaced_directory, ..folder.clone() });
+                }
+                replaced.push(old);
+            }
+        }
+        if !rehearsals.is_empty() {
+            self.run(Work::Restore(Folders { folders: rehearsals }), &[])?;
+        }
+        Ok(replaced.into_iter().try_for_each(|old| old.give_up())?)
     }
 
     fn restore(&self, folder: Folder, events: &EventSender) -> Result<(), StreamError> {

@@ -5754,6 +5754,9 @@ pub mod backup_job {
         /// Set by the agent: the file with the record of the copy, which may not exist.
         #[prost(string, optional, tag = "9")]
         pub record: ::core::option::Option<::prost::alloc::string::String>,
+        /// Set by the agent: the directory of `replaces`. The worker then only checks that the restore would succeed.
+        #[prost(string, optional, tag = "10")]
+        pub replaced_directory: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]

@@ -1,5 +1,5 @@
 //! The stages of a copy. One that a move or a restore fills is partial, complete, and then used. A provisional one
-//! becomes used by its first write.
+//! becomes used by its first write. A restore in place makes the copy that it replaces partial again.
 //!
 //! A node can receive outdated orders, for example after the cluster was restored from a backup. So the node records
 //! which directories it may overwrite or delete by itself, and which ones replicas may use.
@@ -61,6 +61,14 @@ impl VolumeStore {
                 self.marks.overwrite(name, &Mark { stage, ..mark })
             }
         }
+    }
+
+    /// Deletes the data of a copy. It stays as an empty partial one, so that no replica takes it for a new volume.
+    pub fn give_up(&self, name: &CopyName) -> Result<(), Error> {
+        let changes = self.changes.lock();
+        self.marks.write(name, &Mark { stage: Stage::Partial, ..self.mark(name)? })?;
+        drop(changes);
+        self.clear_partial(name)
     }
 
     /// Deletes the content of a copy if it is partial. The directory stays, so that nothing creates it as a new volume.

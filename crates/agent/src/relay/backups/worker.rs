@@ -19,7 +19,7 @@ use proto::v1::{
     backup_job::{Folder, Work},
     backup_report::{Progress, Report, Skipped, Snapshot},
 };
-use repository::{Access, Observer, Storage};
+use repository::{Access, Observer, Repository, Storage};
 
 use crate::relay::volumes::file_list;
 
@@ -96,14 +96,10 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             agent.report(snapshot(open()?.save(&save, agent.clone())?))?;
         }
         Work::Restore(all) => {
-            for Folder { backup, source, part, directory, .. } in all.folders {
-                open()?.restore(
-                    &backup,
-                    &source,
-                    &part.unwrap_or_default().path,
-                    directory.as_ref(),
-                    agent.clone(),
-                )?;
+            let mut promised_bytes = 0;
+            for folder in &all.folders {
+                promised_bytes += restore(open()?, folder, promised_bytes, agent.clone())
+                    .map_err(|error| with_advice(error, folder))?;
             }
         }
         Work::Read(Folder { backup, source, part, .. }) => {
@@ -123,6 +119,37 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
         }
     }
     Ok(())
+}
+
+/// Restores a folder, or rehearses that. Returns the free bytes that it is still going to take.
+fn restore(
+    repository: Repository,
+    folder: &Folder,
+    promised_bytes: u64,
+    agent: Arc<Agent>,
+) -> Result<u64, repository::Error> {
+    let Folder { backup, source, part, directory, replaced_directory, .. } = folder;
+    let only = part.as_ref().map_or("", |part| &part.path);
+    match replaced_directory {
+        Some(replaced) => {
+            repository.rehearse(backup, source, directory.as_ref(), replaced.as_ref(), promised_bytes, agent)
+        }
+        None => repository.restore(backup, source, only, directory.as_ref(), agent).map(|()| 0),
+    }
+}
+
+fn with_advice(error: repository::Error, folder: &Folder) -> Box<dyn Error> {
+    let repository::Error::NoSpace(shortage) = &error else { return error.into() };
+    let is_volume =
+        folder.part.is_none() && matches!(folder.subject.parse(), Ok(model::BackupSubject::Volume(_)));
+    let alternatives = match folder.replaces {
+        Some(_) => ", or choose another node with --node",
+        None if is_volume => {
+            ", choose another node with --node, or give up the current data with `wharf backup restore --in-place`"
+        }
+        None => "",
+    };
+    format!("{shortage}; free space there{alternatives}").into()
 }
 
 fn snapshot(stored: repository::Snapshot) -> Report {
