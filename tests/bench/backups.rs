@@ -2,6 +2,8 @@
 //!
 //! The volume has two files of 1 GB with rows of numbers, and 100,000 small files, or `WHARF_FILES`. Its container writes
 //! to both large files all the time, as a database does. The page cache is warm for both programs.
+//!
+//! The second part measures the longest wait of a client of PostgreSQL with 2 GB on ext4, which has no reflinks.
 
 use std::{
     fs,
@@ -12,7 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tests::{Hosts, cluster::output_of, leftovers, project::Project};
+use tests::{
+    Hosts,
+    application::{Edition, images},
+    cluster::output_of,
+    leftovers,
+    project::Project,
+};
 
 const VOLUMES: &str = "/var/lib/wharf/agent/volumes";
 const SERVICE: &str = "
@@ -21,12 +29,22 @@ const SERVICE: &str = "
     command: sh -c 'while sleep 0.1; do for n in 1 2; do date | dd of=/data/table$$n conv=notrunc 2>&-; done; done'
     volumes: ['data:/data']
 volumes: {data: {}}";
+const POSTGRES: &str = "
+  db:
+    image: postgres:1
+    environment: {POSTGRES_PASSWORD: secret}
+    volumes: ['rows:/var/lib/postgresql/data']
+volumes: {rows: {}}";
+const PGBENCH: &str = "wharf exec shop/db -- /usr/lib/postgresql/15/bin/pgbench -U postgres";
+/// The duration of the load. A backup has to end within it.
+const LOAD: Duration = Duration::from_secs(60);
 
 pub(crate) fn run() -> Result<(), String> {
     let files = std::env::var("WHARF_FILES")
         .map_or(Ok(100_000), |it| it.parse())
         .map_err(|_| "WHARF_FILES is no number")?;
-    let hosts = Hosts::start(1);
+    let hosts = Hosts::start(2);
+    hosts.cluster.ok(&["node", "cordon", "host-2"]);
     let host = hosts.host(1);
     host.sh(&format!("cd $TMPDIR; truncate -s 40G disk; mkfs.xfs -q disk; mount -o loop disk {VOLUMES}"));
     let (project, bucket) =
@@ -67,12 +85,40 @@ pub(crate) fn run() -> Result<(), String> {
         let ours = measure(hosts.cluster.command(&Vec::from_iter(ours.split(' '))), "backup-worker");
         println!("{case:18}{ours:>24}{theirs:>24}");
     }
-    let log = hosts.log(1, "agent");
+    print_freezes(&hosts.log(1, "agent"));
+    measure_waits_of_postgres(&hosts, &project);
+    Ok(())
+}
+
+/// One client updates 200 random rows per second, so all files of the table change all the time.
+fn measure_waits_of_postgres(hosts: &Hosts, project: &Project<'_>) {
+    let host = hosts.host(1);
+    hosts
+        .host(2)
+        .sh(&format!("cd $TMPDIR; truncate -s 12G ext4; mkfs.ext4 -q ext4; mount -o loop ext4 {VOLUMES}"));
+    project.ok("wharf down; wharf node uncordon host-2; wharf node cordon host-1");
+    images::archive(&host.path("/srv/images.tar"), Edition::Small);
+    host.ok(&["image", "push", "/srv/images.tar"]);
+    project.write(POSTGRES);
+    project.ok("wharf up -d --wait");
+    project.ok(&format!("{PGBENCH} --initialize --quiet --scale 135; sync"));
+    println!("PostgreSQL with 2 GB on ext4");
+    let backup = "wharf backup now shop/rows";
+    for (case, command) in [("no backup", "true"), ("first backup", backup), ("next backup", backup)] {
+        let load = format!("{PGBENCH} -n --rate 200 --time {} --log --log-prefix /tmp/waits", LOAD.as_secs());
+        project.ok(&format!("{load} & sleep 5; {command}; kill -0 $!; wait $!"));
+        let log = project.ok("wharf exec shop/db -- sh -c 'cat /tmp/waits*; rm /tmp/waits*'");
+        let waits = log.lines().filter_map(|line| line.split(' ').nth(2)?.parse().ok());
+        println!("{case:18}longest wait: {:.0?}", Duration::from_micros(waits.max().expect("a transaction")));
+    }
+    print_freezes(&hosts.log(2, "agent"));
+}
+
+fn print_freezes(log: &str) {
     println!(
         "freezes in ms: {:?}",
         Vec::from_iter(log.lines().filter_map(|line| Some(line.split_once("frozen_ms=")?.1)))
     );
-    Ok(())
 }
 
 fn write_files(folder: &Path, numbers: impl Iterator<Item = usize>, version: &str) {
