@@ -96,6 +96,10 @@ impl Balancer {
         self.leaving = leaving;
     }
 
+    pub(super) fn listed(&self, service: &ServiceKey) -> Option<&Arc<model::ListedService>> {
+        self.directory.services().get(service)
+    }
+
     /// See [`model::ListedService::listens`].
     pub(super) fn listens(&self, service: &ServiceKey) -> bool {
         self.directory.services().get(service).is_some_and(|listed| listed.listens)

@@ -39,6 +39,7 @@ mod probes;
 mod published;
 mod replica;
 mod restart;
+mod running;
 mod stopping;
 mod wakes;
 mod writers;
@@ -172,22 +173,6 @@ impl Core {
                 self.wakes.first().into_iter().chain(self.orphans.wake()).min()
             }
         }
-    }
-
-    /// Returns the replicas of services that the node was last told to run, for a leader whose state may be older.
-    pub fn running(&self) -> Vec<model::RunningReplica> {
-        let assigned = self.replicas.values().map(|replica| &replica.record.assignment);
-        let running = assigned.filter(|it| it.desired == model::Desired::Running && it.attempt.is_none());
-        running
-            .map(|it| model::RunningReplica {
-                id: it.replica,
-                service: it.service.clone(),
-                slot: it.slot,
-                revision: it.revision,
-                volumes: it.volumes.clone(),
-                reserved: Some(it.template.reserved()),
-            })
-            .collect()
     }
 
     /// Returns the observed state of all replicas, for the hello of a new session.

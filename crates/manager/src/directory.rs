@@ -317,7 +317,14 @@ impl<C: Codec> Manager<C> {
 
     fn listed(&mut self, now: Timestamp, service: &Service) -> ListedService {
         let revision = self.state.revision(&service.key, service.revision);
-        let ports = revision.map(|revision| revision.template.ports.clone()).unwrap_or_default();
+        let ports = match self
+            .state
+            .reported_specs(&service.key)
+            .find(|(newer, _)| newer.revision == service.revision)
+        {
+            Some((_, spec)) => spec.ports.clone(),
+            None => revision.map(|revision| revision.template.ports.clone()).unwrap_or_default(),
+        };
         let earlier = self.state.earlier_exposures(service);
         let differing =
             earlier.filter(|(exposure, _)| exposure.allow_from.as_deref() != self.state.allow_from(service));
@@ -372,7 +379,9 @@ impl<C: Codec> Manager<C> {
         let running: BTreeSet<_> = self.state.replicas_of(key).map(|replica| replica.revision).collect();
         let revisions = running.into_iter().chain([service.revision]);
         let revisions = revisions.filter_map(|number| self.state.revision(key, number));
-        let ports: Vec<&[Port]> = revisions.map(|revision| &revision.template.ports[..]).collect();
+        let reported = self.state.reported_specs(key).map(|(_, spec)| &spec.ports[..]);
+        let ports: Vec<&[Port]> =
+            revisions.map(|revision| &revision.template.ports[..]).chain(reported).collect();
         // The rules of a namespace do not change with a release.
         let declared = if service.spec.allow_from.is_some() { &service.spec.template.ports[..] } else { &[] };
         // Rules apply to all replicas, so an earlier number must not open another port of the new ones.
@@ -512,9 +521,6 @@ impl<C: Codec> Manager<C> {
 
     /// Returns the endpoints of a ready replica behind published ports.
     fn endpoints(&self, replica: &Replica, address: Ipv4Addr) -> Vec<Endpoint> {
-        let Some(revision) = self.state.revision(&replica.service, replica.revision) else {
-            return Vec::new();
-        };
         let ipv6 = self.observed.replica(replica.id).and_then(|seen| seen.ipv6.as_ref());
         let endpoint = |port: &model::Port| {
             let backend = SocketAddrV4::new(address, port.port);
@@ -522,6 +528,6 @@ impl<C: Codec> Manager<C> {
             let Port { protocol, count, address, .. } = *port;
             Some(Endpoint { protocol, published: port.publish?, backend, accepts_ipv6, count, address })
         };
-        revision.template.ports.iter().filter(|port| !port.local).filter_map(endpoint).collect()
+        self.state.ports_of(replica).iter().filter(|port| !port.local).filter_map(endpoint).collect()
     }
 }

@@ -125,10 +125,7 @@ fn listed_route(
     mut route: Route,
     revisions: &BTreeSet<RevisionNumber>,
 ) -> ListedRoute {
-    let port = |number: &RevisionNumber| {
-        let ports = &state.revision(&service.key, *number)?.template.ports;
-        Some((*number, route.port_in(&service.spec.template.ports, ports)?))
-    };
+    let port = |number: &RevisionNumber| Some((*number, state.route_port(service, *number, &route)?));
     let content = |name: &Name| state.value_sets().get(&secret(service, name)).map(|set| set.content);
     let stored = state.routing().certificate(&route.host);
     let (certificate, challenge) = match &route.tls {

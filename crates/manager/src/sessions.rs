@@ -67,6 +67,26 @@ struct Session {
 }
 
 impl<C: Codec> Manager<C> {
+    /// Proposes to compare a restored state with the replicas of a node. Their specs are left out if the log cannot take them.
+    fn check_restored_node(
+        &mut self,
+        at: Timestamp,
+        node: NodeId,
+        mut running: Option<Vec<model::RunningReplica>>,
+    ) -> Result<(), crate::RequestError> {
+        if self.proposed_state().level() >= FeatureLevel::RECOVERY {
+            let prepared = self.prepare(vec![Command::CheckNode { node, running: running.clone(), at }])?;
+            match self.check_size(&prepared) {
+                Ok(()) => return self.propose(prepared, Origin::Internal),
+                Err(error) => {
+                    tracing::warn!(%node, %error, "replicas get the ports and guards of the backup")
+                }
+            }
+        }
+        running.iter_mut().flatten().for_each(|replica| replica.reported = None);
+        self.propose_command(Command::CheckNode { node, running, at }, Origin::Internal)
+    }
+
     pub(crate) fn open_session(&mut self, now: Timestamp, session: SessionId, hello: Hello) {
         let node = hello.info.id;
         if !self.leader.leads() {
@@ -84,10 +104,7 @@ impl<C: Codec> Manager<C> {
         }
         if !is_removed
             && self.proposed_state().after_restore().unchecked.contains(&node)
-            && let Err(error) = self.propose_command(
-                Command::CheckNode { node, running: hello.running, at: now },
-                Origin::Internal,
-            )
+            && let Err(error) = self.check_restored_node(now, node, hello.running)
         {
             return self.end_session(session, error.to_string());
         }

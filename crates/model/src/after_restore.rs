@@ -1,8 +1,14 @@
 //! The comparison of a restored state with the replicas that nodes have kept running. See `store/src/apply/after_restore.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use crate::{Amount, CopyId, Generation, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Slot};
+use crate::{
+    Amount, CopyId, Generation, Name, NodeId, Port, ReplicaId, RevisionNumber, ServiceKey, Slot,
+    exposure::Exposure,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AfterRestore {
@@ -24,4 +30,17 @@ pub struct RunningReplica {
     pub volumes: BTreeMap<Name, CopyId>,
     /// The resources of the template that the node runs. `None` if the agent does not report them.
     pub reserved: Option<Amount>,
+    /// `None` below [`crate::FeatureLevel::RECOVERY`].
+    pub reported: Option<Arc<ReportedSpec>>,
+}
+
+/// The parts of a replica's spec that servers need to observe it and to send it traffic, according to its node.
+///
+/// It is no revision, and has no images, secrets or privileges, so a node cannot use it to obtain or to start anything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportedSpec {
+    pub containers: Vec<Name>,
+    pub ports: Vec<Port>,
+    /// The routes and rules that were in force. `None` if the node has lost its directory.
+    pub exposure: Option<Exposure>,
 }

@@ -80,7 +80,7 @@ pub mod volume_names;
 pub mod waiting;
 
 pub use acme::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, UpdateServer};
-pub use after_restore::{AfterRestore, RunningReplica};
+pub use after_restore::{AfterRestore, ReportedSpec, RunningReplica};
 pub use amount::Amount;
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};

@@ -1,9 +1,10 @@
 //! The desired state of replicas. Only the control plane writes it; agents write [`crate::Observed`].
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use crate::{
-    Amount, CopyId, Name, NodeId, ReplicaId, RevisionNumber, RunNumber, ServiceKey, Slot, Timestamp,
+    Amount, CopyId, Name, NodeId, ReplicaId, ReportedSpec, RevisionNumber, RunNumber, ServiceKey, Slot,
+    Timestamp,
 };
 
 /// An attempt to fill one slot of a service at one revision. A replica never moves to another node.
@@ -30,6 +31,8 @@ pub struct Replica {
     /// The resources of a replica that a restored state has adopted. They override those of `revision`, because the node
     /// can run a template that the state lacks.
     pub reserved: Option<Amount>,
+    /// The spec of an adopted replica that is newer than the backup. It overrides that of `revision`.
+    pub reported: Option<Arc<ReportedSpec>>,
 }
 
 impl Replica {

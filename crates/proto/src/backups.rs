@@ -94,6 +94,12 @@ table::conversions! {
         revision: newtype(RevisionNumber),
         volumes: map(parsed, newtype(CopyId)),
         reserved: optional,
+        reported: with(|spec| spec.as_deref().map(Into::into), |wire| field::optional(wire, "reported")?.map(std::sync::Arc::new)),
+    }
+    model::ReportedSpec as v1::ReportedSpec {
+        containers: each(parsed),
+        ports: list,
+        exposure: optional,
     }
     AfterRestore as v1::AfterRestore {
         unchecked: each(newtype(NodeId)),

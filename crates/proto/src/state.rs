@@ -172,6 +172,7 @@ table::conversions! {
         run: optional_newtype(RunNumber),
         target: optional_newtype(NodeId),
         reserved: optional,
+        reported: with(|spec| spec.as_deref().map(Into::into), |wire| field::optional(wire, "reported")?.map(Arc::new)),
     }
 }
 

@@ -15,6 +15,8 @@ use crate::{
 const MAX_BACKLOG: usize = 3;
 /// Users promote rollouts once in this many seconds.
 const PROMOTION_INTERVAL: u64 = 10;
+/// The time after the last fault for which some users leave a restored state as it is.
+const HESITATION: Millis = Millis(30_000);
 
 impl World {
     /// Switches a host off for good.
@@ -32,9 +34,11 @@ impl World {
         // A schedule that is behind stays active, and keeps the cluster from converging.
         let job = view.state.services().find(|job| self.cx.calm && schedules::is_current(job, wall));
         let suspension = job.and_then(|job| self.suspension(job));
+        // The cluster can then come to rest with replicas that are newer than its state.
+        let hesitates = self.plan.seed.is_multiple_of(2) && self.cx.now < self.plan.calm_at + HESITATION;
         let request = self
             .removal(view)
-            .or_else(|| decision_after_restore(view))
+            .or_else(|| decision_after_restore(view).filter(|_| !hesitates))
             .or(suspension)
             .or_else(|| self.cancellation(view));
         if let Some(request) = request.or_else(|| self.due_promotion(view)) {

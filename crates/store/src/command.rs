@@ -172,6 +172,11 @@ impl Command {
             Command::Volumes { change, .. } => change.needs(),
             Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
             Command::Backups { change, .. } => change.needs(),
+            Command::CheckNode { running: Some(running), .. }
+                if running.iter().any(|replica| replica.reported.is_some()) =>
+            {
+                FeatureLevel::RECOVERY
+            }
             Command::CheckNode { .. } => FeatureLevel::BACKUPS,
         }
     }

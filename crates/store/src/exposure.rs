@@ -28,7 +28,13 @@ impl State {
     ) -> impl Iterator<Item = (&'a Exposure, &'a [Port])> {
         let own =
             self.answering(service).map(|(revision, exposure)| (exposure, &revision.template.ports[..]));
+        let reported = self
+            .reported_specs(&service.key)
+            .filter_map(|(_, spec)| Some((spec.exposure.as_ref()?, &spec.ports[..])));
+        let mut reported: Vec<_> = reported.collect();
+        reported.dedup();
         own.chain(self.held_exposure(service).map(|exposure| (exposure, &service.spec.template.ports[..])))
+            .chain(reported)
     }
 
     /// Returns the releases from the first one that has not succeeded in this service to its latest one.
@@ -104,7 +110,31 @@ impl State {
             }
             all.extend(self.removed_routes(&all, service.revision, held));
         }
+        self.add_reported_guards(service, &mut all);
         all
+    }
+
+    /// Adds the guards of replicas that are newer than a restored state. A login that only a node names closes its route,
+    /// because proxies would get the secret of that node's choice.
+    fn add_reported_guards(&self, service: &Service, all: &mut Vec<RouteInForce>) {
+        for (replica, spec) in self.reported_specs(&service.key) {
+            let Some(exposure) = &spec.exposure else { continue };
+            for mut added in self.removed_routes(all, replica.revision, exposure) {
+                let Route { host, path, rule, priority, tls, .. } = added.route;
+                added.route = Route { path, rule, priority, tls, closed: true, ..Route::new(host) };
+                all.push(added);
+            }
+            for one in all.iter_mut().filter(|one| one.route.is_served()) {
+                let Route { basic_auth, forward_auth, user_header, .. } = one.route.clone();
+                let stricter = exposure
+                    .restrict_route(&one.route, &service.spec, &spec.ports)
+                    .filter(|route| route.basic_auth == basic_auth && route.forward_auth == forward_auth)
+                    .filter(|route| route.user_header == user_header)
+                    .unwrap_or_else(|| Route { closed: true, ..one.route.clone() });
+                one.has_earlier_guards |= stricter != one.route;
+                one.route = stricter;
+            }
+        }
     }
 
     /// Returns the clients that can use a route in force.
@@ -117,7 +147,9 @@ impl State {
 
     /// Returns the routes of the preview host, which leads to the earlier revision after a rollback.
     pub fn previews_in_force(&self, service: &Service) -> Vec<Route> {
-        if service.spec.preview_routes().next().is_none() || self.kept_exposure(service).is_none() {
+        let runs_as_declared =
+            self.kept_exposure(service).is_none() && self.reported_specs(&service.key).next().is_none();
+        if service.spec.preview_routes().next().is_none() || runs_as_declared {
             return service.spec.preview_routes().collect();
         }
         let route = |one: RouteInForce| Route {

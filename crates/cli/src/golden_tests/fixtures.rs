@@ -103,6 +103,7 @@ fn replica(id: u64, slot: u32, node: Option<NodeId>) -> Replica {
         placed_at: node.map(|_| at(1_002)),
         stop_reason: None,
         reserved: None,
+        reported: None,
         volumes: Default::default(),
         run: None,
         target: None,

@@ -103,7 +103,9 @@ impl<C: Codec> Manager<C> {
         let stops = |replica: &Arc<Replica>| {
             runs(replica) && !state.replica(replica.id).is_some_and(|ahead| runs(ahead))
         };
-        if self.state.replicas_on(node).any(stops) { self.next_index() - 1 } else { 0 }
+        // A directory from before the check would replace the guards that only the node knows.
+        let is_unchecked = self.state.after_restore().unchecked.contains(&node);
+        if is_unchecked || self.state.replicas_on(node).any(stops) { self.next_index() - 1 } else { 0 }
     }
 }
 

@@ -127,9 +127,7 @@ impl<C: Codec> Manager<C> {
     /// Removes containers from a report that the replica's template does not have. Otherwise a faulty agent could fill
     /// the memory of the leader and the answers to readers.
     fn remove_unknown_containers(&self, replica: &Replica, observed: &mut Observed) {
-        let revision = self.state.revision(&replica.service, replica.revision);
-        let containers = revision.iter().flat_map(|revision| revision.template.containers());
-        let mut names: BTreeSet<&Name> = containers.map(|container| &container.name).collect();
+        let mut names: BTreeSet<&Name> = self.state.containers_of(replica).into_iter().collect();
         observed.containers.retain(|container| names.remove(&container.name));
         observed.containers.shrink_to_fit();
     }

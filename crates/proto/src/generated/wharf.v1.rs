@@ -1103,6 +1103,16 @@ pub struct Exposure {
     #[prost(uint64, optional, tag = "3")]
     pub release: ::core::option::Option<u64>,
 }
+/// See `model/src/after_restore.rs`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportedSpec {
+    #[prost(string, repeated, tag = "1")]
+    pub containers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "2")]
+    pub ports: ::prost::alloc::vec::Vec<Port>,
+    #[prost(message, optional, tag = "3")]
+    pub exposure: ::core::option::Option<Exposure>,
+}
 /// Determines whether a run may start while another run of the same job is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1988,6 +1998,9 @@ pub struct Replica {
     /// The resources of a replica that a restored state has adopted. They override those of the revision.
     #[prost(message, optional, tag = "13")]
     pub reserved: ::core::option::Option<Amount>,
+    /// Only present if that replica is newer than the backup.
+    #[prost(message, optional, tag = "14")]
+    pub reported: ::core::option::Option<ReportedSpec>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StopReason {
@@ -5674,6 +5687,8 @@ pub mod running_replicas {
         >,
         #[prost(message, optional, tag = "6")]
         pub reserved: ::core::option::Option<super::Amount>,
+        #[prost(message, optional, tag = "7")]
+        pub reported: ::core::option::Option<super::ReportedSpec>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -181,6 +181,15 @@ pub(crate) fn amount() -> impl Strategy<Value = Amount> {
     (cpu(), size()).prop_map(|(cpu, memory)| Amount { cpu, memory })
 }
 
+pub(crate) fn reported_spec() -> impl Strategy<Value = Arc<model::ReportedSpec>> {
+    revision()
+        .prop_map(|Revision { template, exposure, .. }| {
+            let containers = template.containers().map(|container| container.name.clone()).collect();
+            Arc::new(model::ReportedSpec { containers, ports: template.ports.clone(), exposure })
+        })
+        .boxed()
+}
+
 pub(crate) fn replica() -> impl Strategy<Value = Replica> {
     let placed = (
         option::of(node_id()),
@@ -189,6 +198,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
         option::of(run_number()),
         option::of(node_id()),
         option::of(amount()),
+        option::of(reported_spec()),
     );
     (replica_id(), key(), slot(), number(), placed, desired(), time(), option::of(stop_reason())).prop_map(
         |(
@@ -196,7 +206,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
             service,
             slot,
             revision,
-            (node, placed_at, volumes, run, target, reserved),
+            (node, placed_at, volumes, run, target, reserved, reported),
             desired,
             created_at,
             stop_reason,
@@ -215,6 +225,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
                 run,
                 target,
                 reserved,
+                reported,
             }
         },
     )

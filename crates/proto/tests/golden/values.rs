@@ -357,6 +357,7 @@ fn replicas() -> Vec<Replica> {
         placed_at: None,
         stop_reason: None,
         reserved: None,
+        reported: None,
         volumes: Default::default(),
         run: None,
         target: None,

@@ -123,6 +123,7 @@ impl Cluster {
             revision: RevisionNumber(3),
             volumes: BTreeMap::new(),
             reserved: Some(reserved),
+            reported: None,
         });
         self.commit(Command::CheckNode { node: NODE, running: Some(newer.collect()), at: NOW });
     }

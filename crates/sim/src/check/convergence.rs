@@ -129,13 +129,7 @@ impl World {
         let observed = agent.core.observed();
         for replica in assigned.values().copied().filter(|replica| self.converges(view, replica)) {
             let said = view.observed.replica(replica.id).map(|seen| timeless(seen));
-            let mut seen = observed.iter().find(|seen| seen.replica == replica.id).map(timeless);
-            // The leader accepts reports only about the containers that the state knows.
-            if is_newer_than_state(view, replica)
-                && let Some((seen, known)) = seen.as_mut().zip(view.state.template_of(replica))
-            {
-                seen.containers.retain(|one| known.containers().any(|it| it.name == one.name));
-            }
+            let seen = observed.iter().find(|seen| seen.replica == replica.id).map(timeless);
             if said != seen {
                 return Some(format!("{name}: {} is {seen:?}, but the server has {said:?}", replica.id));
             }
@@ -156,18 +150,18 @@ impl World {
             for record in other.ledger.records() {
                 let Some(replica) = view.state.replica(record.id()) else { continue };
                 let ready = record.address.filter(|_| record.ready_since.is_some());
-                // After a restore, the state does not know the ports of a newer replica.
-                let is_newer = is_newer_than_state(view, replica)
-                    && view
-                        .state
-                        .template_of(replica)
-                        .is_some_and(|it| it.ports != record.assignment.template.ports);
-                if !is_local && (is_newer || !self.converges(view, replica)) {
+                if !is_local && !self.converges(view, replica) {
                     unstable.extend(record.address);
                     continue;
                 }
                 let ports = record.assignment.template.ports.iter().filter_map(|port| port.publish);
-                for publish in ports.filter(|_| is_local || ready.is_some()) {
+                // The report of one node must not open a port on the others.
+                let is_declared = |publish: &u16| {
+                    let stored = view.state.template_of(replica);
+                    stored
+                        .is_some_and(|stored| stored.ports.iter().any(|port| port.publish == Some(*publish)))
+                };
+                for publish in ports.filter(|publish| is_local || ready.is_some() && is_declared(publish)) {
                     expected.entry(publish).or_default().extend(ready);
                 }
             }
@@ -229,9 +223,6 @@ impl World {
                 (!is_there).then(|| format!("{id} is not just prepared: {running:?}"))
             }
             Desired::Running => {
-                let revision = view.state.revision(&replica.service, replica.revision)?;
-                let newer = node.ledger.get(id).filter(|_| is_newer_than_state(view, replica));
-                let template = newer.map_or(&revision.template, |record| &record.assignment.template);
                 let phase = node.ledger.get(id).map(|record| record.phase);
                 let service = view.state.service(&replica.service)?;
                 let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
@@ -245,8 +236,10 @@ impl World {
                     return None;
                 }
                 let ended = matches!(phase, Some(Phase::Completed | Phase::Failed));
-                let specs = template.sidecars.iter().chain([&template.main]);
-                let mut wanted: Vec<&str> = specs.map(|spec| spec.name.as_str()).collect();
+                let init = &node.ledger.get(id)?.assignment.template.init;
+                let names = view.state.containers_of(replica).into_iter();
+                let lasting = names.filter(|name| init.iter().all(|container| container.name != **name));
+                let mut wanted: Vec<&str> = lasting.map(|name| name.as_str()).collect();
                 wanted.sort_unstable();
                 // Containers of a replica that has completed are not restarted.
                 let expected = if ended { Vec::new() } else { wanted };
@@ -257,11 +250,6 @@ impl World {
             }
         }
     }
-}
-
-/// Whether the node of a replica may run a template that a restored state lacks.
-fn is_newer_than_state(view: &View, replica: &Replica) -> bool {
-    view.state.explain_outdated(&replica.service, replica.revision).is_some()
 }
 
 /// The addresses behind each published port.

@@ -4,12 +4,15 @@
 //! node continues to run them as they are, because the template of a replica never changes. If the node had another
 //! revision, the service is *outdated*: no new replica of a revision in the backup gets a node, because the old program
 //! might damage data that the new one has converted. A deploy, a restart or an undo is the user's decision.
+//!
+//! Such a replica carries its own [`ReportedSpec`], which decides about its containers, ports and guards. Nodes are not
+//! trusted with more: a report can close routes, but opens no route, and no port on another node.
 
 use std::sync::Arc;
 
 use model::{
-    AfterRestore, Desired, EventKind, Mode, NodeId, Replica, RevisionNumber, RunningReplica, ServiceKey,
-    StopReason, Timestamp, VolumeCopy,
+    AfterRestore, Desired, EventKind, Mode, Name, NodeId, Port, Replica, ReportedSpec, RevisionNumber, Route,
+    RunningReplica, Service, ServiceKey, StopReason, Timestamp, VolumeCopy,
 };
 
 use super::{Changes, Outcome};
@@ -81,7 +84,7 @@ impl State {
     }
 
     fn adopt_replica(&mut self, node: NodeId, running: RunningReplica, at: Timestamp) {
-        let RunningReplica { id, service: key, slot, revision, volumes, reserved } = running;
+        let RunningReplica { id, service: key, slot, revision, volumes, reserved, reported } = running;
         let Some(service) =
             self.service(&key).filter(|it| it.deleting_since.is_none() && !it.spec.is_job()).cloned()
         else {
@@ -96,6 +99,7 @@ impl State {
             let last = self.revisions(&key).next_back().map_or(service.revision, |last| last.number);
             Arc::make_mut(&mut self.after_restore).outdated.entry(key.clone()).or_insert(last);
         }
+        let reported = reported.filter(|_| revision != service.revision);
         let replica = Replica {
             id,
             service: key,
@@ -110,6 +114,7 @@ impl State {
             run: None,
             target: (service.spec.mode == Mode::Global).then_some(node),
             reserved,
+            reported: reported.map(|spec| self.without_new_host_ports(&service, spec)),
         };
         // A replica with other copies stops, and its service waits until a user has adopted them.
         let has_known_copies = self.volume_uses(&replica).iter().all(|used| {
@@ -119,5 +124,65 @@ impl State {
         if has_known_copies {
             self.put_replica(replica);
         }
+    }
+
+    /// Confines the published ports that the backup lacks to the node that reports them.
+    fn without_new_host_ports(&self, service: &Service, mut spec: Arc<ReportedSpec>) -> Arc<ReportedSpec> {
+        let on_hosts = |port: &Port| (port.protocol, port.publish, port.count, port.address, port.local);
+        let held = self.target_template(service).map_or(&[][..], |template| &template.ports);
+        for port in Arc::make_mut(&mut spec).ports.iter_mut().filter(|port| port.publish.is_some()) {
+            port.local |= held.iter().all(|known| on_hosts(known) != on_hosts(port));
+        }
+        spec
+    }
+
+    /// Iterates over the specs of the running replicas that are newer than the backup, each with its replica.
+    pub fn reported_specs<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+    ) -> impl Iterator<Item = (&'a Replica, &'a ReportedSpec)> {
+        let running = self.replicas_of(key).filter(|replica| replica.desired == Desired::Running);
+        running.filter_map(|replica| Some((&**replica, replica.reported.as_deref()?)))
+    }
+
+    /// Returns the names of the containers that a replica runs.
+    pub fn containers_of<'a>(&'a self, replica: &'a Replica) -> Vec<&'a Name> {
+        if let Some(spec) = &replica.reported {
+            return spec.containers.iter().collect();
+        }
+        let revision = self.revision(&replica.service, replica.revision);
+        let containers = revision.into_iter().flat_map(|revision| revision.template.containers());
+        containers.map(|container| &container.name).collect()
+    }
+
+    /// Returns the ports that a replica has.
+    pub fn ports_of<'a>(&'a self, replica: &'a Replica) -> &'a [Port] {
+        let of_revision = || Some(&self.revision(&replica.service, replica.revision)?.template.ports[..]);
+        replica.reported.as_ref().map(|spec| &spec.ports[..]).or_else(of_revision).unwrap_or_default()
+    }
+
+    /// Returns the port at which the replicas under a revision get the requests of a route.
+    pub fn route_port(&self, service: &Service, revision: RevisionNumber, route: &Route) -> Option<u16> {
+        let declared = &service.spec.template.ports;
+        let Some((newer, _)) =
+            self.reported_specs(&service.key).find(|(newer, _)| newer.revision == revision)
+        else {
+            return route.port_in(declared, &self.revision(&service.key, revision)?.template.ports);
+        };
+        let port_of = |replica: &Replica| {
+            let ports = self.ports_of(replica);
+            let exposure = replica.reported.iter().flat_map(|spec| &spec.exposure);
+            let same =
+                exposure.flat_map(|known| &known.routes).find(|own| own.selector() == route.selector());
+            same.map_or(route.port_in(declared, ports), |own| own.port_in(ports, ports))
+        };
+        let number = port_of(newer).filter(|_| route.is_served())?;
+        // Servers that were lost during a rollout leave several releases. One may use the number for something private.
+        let has_other_use = |other: &Arc<Replica>| {
+            (other.revision, other.desired) == (revision, Desired::Running)
+                && port_of(other) != Some(number)
+                && self.ports_of(other).iter().any(|port| port.numbers().contains(&number))
+        };
+        (!self.replicas_of(&service.key).any(has_other_use)).then_some(number)
     }
 }

@@ -146,6 +146,7 @@ impl State {
                     run: None,
                     target: None,
                     reserved: None,
+                    reported: None,
                 });
                 changes.replicas.insert(id);
             }

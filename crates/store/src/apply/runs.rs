@@ -116,6 +116,7 @@ impl State {
             volumes: BTreeMap::new(),
             stop_reason: None,
             reserved: None,
+            reported: None,
             run: Some(number),
             target: None,
         });

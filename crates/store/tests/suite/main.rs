@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
 
+mod after_restore;
 mod commands;
 mod images;
 mod oidc;

@@ -117,10 +117,10 @@ impl Selection {
         for key in chosen.iter().map(Chosen::key) {
             let Some(service) = view.state.service(key) else { continue };
             let wanted_now = view.state.revision(key, service.revision);
-            let running =
-                view.state.replicas_of(key).filter_map(|one| view.state.revision(key, one.revision));
+            let running = view.state.replicas_of(key).flat_map(|replica| view.state.containers_of(replica));
+            known.extend(running.map(ToString::to_string));
             let selected = self.revision.and_then(|number| view.state.revision(key, number));
-            for revision in wanted_now.into_iter().chain(running).chain(selected) {
+            for revision in wanted_now.into_iter().chain(selected) {
                 known.extend(revision.template.containers().map(|container| container.name.to_string()));
             }
         }
@@ -137,10 +137,8 @@ impl Selection {
     /// Returns whether the replica has the selected revision and container.
     pub(super) fn includes(&self, view: &View, replica: &Replica) -> bool {
         let has = |container: &String| {
-            let revision = view.state.revision(&replica.service, replica.revision);
-            revision.is_none_or(|revision| {
-                revision.template.containers().any(|known| known.name.as_str() == container)
-            })
+            let known = view.state.containers_of(replica);
+            known.is_empty() || known.iter().any(|name| name.as_str() == container)
         };
         self.revision.is_none_or(|revision| replica.revision == revision)
             && self.container.as_ref().is_none_or(has)
