@@ -225,7 +225,8 @@ fn a_release_after_the_backup_of_a_restored_state_serves_on_all_hosts() {
     shop.write(SITE);
     shop.ok("V=1 wharf up -d web; wharf cluster backup ../state --backup-key ../key");
     // The backup knows neither the port nor the guard.
-    let guarded = "routes: [{host: shop.localhost, path: /admin, port: 8000, tls: none, allowFrom: [192.0.2.0/24]}, ";
+    let guarded =
+        "routes: [{host: shop.localhost, path: /admin, port: 8000, tls: none, allowFrom: [192.0.2.0/24]}, ";
     shop.write(&SITE.replace("3000", "8000").replace("routes: [", guarded));
     shop.ok("V=2 wharf up -d web");
     // The second time, the node still has to know that its replica is newer.

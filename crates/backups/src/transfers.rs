@@ -9,16 +9,26 @@
 use std::sync::Arc;
 
 use model::{
-    CopyId, CopyProgress, CopyState, Desired, Replica, RolloutPhase, ServiceKey, Timestamp, Transfer,
-    TransferKey, TransferPhase, TransferPurpose, Unplaceable, VolumeKey,
+    CopyId, CopyProgress, CopyState, Desired, Millis, Replica, RolloutPhase, ServiceKey, Timestamp, Transfer,
+    TransferKey, TransferPhase, TransferPurpose, Unplaceable, VolumeKey, WaitingOn,
 };
 use store::{ReportedCopies, VolumeChange};
 
-/// Returns the change that a transfer is ready for.
-pub fn next_change(copies: ReportedCopies<'_>, transfer: &Transfer, now: Timestamp) -> Option<VolumeChange> {
+/// The time for which a switch waits for other replicas of its service to get a node.
+const MAX_BLOCKED: Millis = Millis::from_secs(30);
+
+/// Returns the change that a transfer is ready for. `waiting` has the obstacles of its service.
+pub fn next_change(
+    copies: ReportedCopies<'_>,
+    transfer: &Transfer,
+    waiting: &[WaitingOn],
+    now: Timestamp,
+) -> Option<VolumeChange> {
     let key = transfer.key.clone();
     let fail = |reason| Some(VolumeChange::Fail { transfer: transfer.key.clone(), reason });
-    if let Some(reason) = failure(copies, transfer, now) {
+    if let Some(reason) =
+        failure(copies, transfer, now).or_else(|| blocked_switch(copies, transfer, waiting, now))
+    {
         return fail(reason);
     }
     let have = |wanted| has_reached(copies, transfer, wanted);
@@ -37,6 +47,30 @@ pub fn next_change(copies: ReportedCopies<'_>, transfer: &Transfer, now: Timesta
     };
     // Last, because it runs the scheduler.
     unfit_target(copies, transfer).map_or(next, fail)
+}
+
+/// Returns the reason if the replica of a move or a snapshot may not stop, because others of its service have no node.
+fn blocked_switch(
+    copies: ReportedCopies<'_>,
+    transfer: &Transfer,
+    waiting: &[WaitingOn],
+    now: Timestamp,
+) -> Option<String> {
+    let TransferPhase::Switching { since } = transfer.phase else { return None };
+    if transfer.purpose == TransferPurpose::Restore || now.since(since) < MAX_BLOCKED {
+        return None;
+    }
+    let service = transfer.key.service()?;
+    let is_blocked =
+        copies.writers(transfer.copies.keys()).iter().any(|replica| replica.desired == Desired::Running)
+            && waiting.iter().any(|cause| matches!(cause, WaitingOn::Availability { .. }))
+            && waiting.iter().any(|cause| matches!(cause, WaitingOn::Placement { .. }));
+    is_blocked.then(|| {
+        format!(
+            "the replica may not stop while others of {service} have no node; repair these or raise \
+             `update.maxUnavailable`, and try again"
+        )
+    })
 }
 
 /// Whether all new copies of a transfer are at least in a state.

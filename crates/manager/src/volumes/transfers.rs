@@ -22,7 +22,9 @@ impl<C: Codec> Manager<C> {
         let state = self.proposed_state().clone();
         let transfers = state.volumes().transfers().filter(|transfer| !transfer.has_failed());
         for transfer in transfers {
-            if let Some(change) = next_change(self.proposed_copies(), transfer, now) {
+            let waiting = transfer.key.service().and_then(|service| self.leader.waiting_on.get(service));
+            let waiting = waiting.map_or(&[][..], |waiting| &waiting[..]);
+            if let Some(change) = next_change(self.proposed_copies(), transfer, waiting, now) {
                 self.change_volumes(now, change);
             }
             // Whether the last pass can begin depends on reports, which do not change the state.

@@ -48,10 +48,10 @@ fn no_seed_violates_an_invariant() {
 
 /// These are beyond the default range. They have a failed move off a drained node, a node that misses a removal, a lost
 /// host with an earlier copy elsewhere, restores of services that cannot restart, and restored states with fewer containers
-/// or smaller replicas than their nodes run.
+/// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, and halted services.
 #[test]
 fn rare_seeds_violate_no_invariant() {
-    for seed in [539, 858, 1106, 1281, 1517, 1641, 2_279_307_017, 2_860_665_304] {
+    for seed in [539, 858, 1106, 1281, 1517, 1641, 2_279_307_017, 2_860_665_304, 805] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
 }
