@@ -407,10 +407,17 @@ fn limits(
     )
 }
 
-/// Whether a script may have started on a silent node. A successor would then run it a second time.
+/// Whether a script may have started without the leader's knowledge. A successor would then run it a second time.
 fn may_be_running_script(state: &State, observations: &Observations, replica: &Replica) -> bool {
+    // A message names an obstacle to the start, which may last for ever.
+    let is_about_to_start = observations.replica(replica.id).is_none_or(|seen| {
+        seen.timeline.started.is_none()
+            && seen.message.is_none()
+            && !seen.has_ended()
+            && !seen.instruction.halts()
+    });
     replica.desired == Desired::Running
-        && replica.node.is_some_and(|node| !observations.is_ready(node))
+        && replica.node.is_some_and(|node| is_about_to_start || !observations.is_ready(node))
         && state.template_of(replica).is_some_and(|template| template.restart.when == RestartWhen::Once)
 }
 

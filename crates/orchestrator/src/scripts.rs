@@ -39,6 +39,13 @@ fn state_of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<ScriptState>
 fn must_leave(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
     let is_over =
         |state: &ScriptState| *state == ScriptState::Succeeded || replica.has_ended() || replica.is_halted;
-    let is_due = |state| is_over(state) || replica.eviction == Eviction::VolumesCopied;
+    // Its substitute has run the script, and the node would do so again after its return.
+    let is_overtaken = replica.eviction.is_lost()
+        && state_of(draft, replica).is_none()
+        && draft
+            .slot(replica.slot)
+            .iter()
+            .any(|other| draft.is_kept_at_target(other) && state_of(draft, other).is_some());
+    let is_due = |state| is_over(state) || is_overtaken || replica.eviction == Eviction::VolumesCopied;
     draft.is_kept_at_target(replica) && draft.spent.get(&replica.slot).is_some_and(is_due)
 }
