@@ -108,7 +108,12 @@ impl<'a> ReportedCopies<'a> {
 
     /// Returns the copy that has the last data of a volume, if that is not the current one and there is no doubt.
     pub fn to_adopt(self, volume: &VolumeKey) -> Option<CopyId> {
-        self.newer(volume).or_else(|| {
+        let newer = self.newer(volume);
+        // A restored state has resumed the move to that copy. Only an unused copy allows that, so the source has all data.
+        if self.held(volume).any(|(copy, held)| Some(copy.id) == newer && held.is_partial) {
+            return self.state.volumes().get(volume).map(|known| known.current.id);
+        }
+        newer.or_else(|| {
             let ids: Vec<CopyId> = self.replacements(volume).into_iter().map(|copy| copy.id).collect();
             let last = self.state.volumes().get(volume).map(|known| known.current.id);
             match last.or_else(|| Some(self.latest(volume)?.id)) {
