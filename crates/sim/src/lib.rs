@@ -20,6 +20,7 @@ mod check;
 mod clocks;
 mod codec;
 mod disk;
+mod exemption;
 mod host;
 mod leases;
 mod ledger;
@@ -45,6 +46,7 @@ pub use bug::Bug;
 pub use check::effects::REQUEST_KINDS;
 /// Public for the histories of real processes.
 pub use check::linear;
+pub use exemption::Exemption;
 pub use outcome::{Outcome, Violation};
 pub use plan::{has_further_workloads, has_shared_volumes, has_stages};
 pub use shrink::{Shrunk, shrink};

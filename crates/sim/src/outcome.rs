@@ -26,4 +26,5 @@ pub struct Outcome {
     pub trace: Vec<String>,
     /// Those of [`crate::REQUEST_KINDS`] that a server has acknowledged.
     pub accepted: BTreeSet<&'static str>,
+    pub exemptions: BTreeSet<crate::Exemption>,
 }

@@ -10,6 +10,7 @@ use server::codec::WireCodec;
 use store::State;
 
 use crate::{
+    Exemption,
     check::{agreement::Agreement, history::History, logs::Logs, node_loss::NodeLosses},
     clocks::HostClock,
     members::name_and_address,
@@ -114,7 +115,10 @@ impl World {
     pub(crate) fn is_lost_in_restore(&self, replica: ReplicaId) -> bool {
         let state = self.logs.state_at(self.agreement.newest());
         self.backups.was_restored()
-            && state.is_none_or(|state| state.replica(replica).is_none_or(|it| it.node.is_none()))
+            && self.cx.exempts(
+                Exemption::ReplicaUnknownAfterRestore,
+                state.is_none_or(|state| state.replica(replica).is_none_or(|it| it.node.is_none())),
+            )
     }
 
     fn restart_checkers(&mut self, state: &State) {

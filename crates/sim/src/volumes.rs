@@ -19,6 +19,7 @@ use model::{
 };
 
 use crate::{
+    Exemption,
     bug::Bug,
     plan::first_volume,
     world::{SimEvent, World},
@@ -138,7 +139,9 @@ impl World {
             let directory = self.volumes.copies.get(copy).filter(|directory| directory.node == node);
             let has = directory.and_then(|directory| directory.content);
             let last = self.volumes.written.get(volume).map(|(write, _)| *write);
-            if has != last && self.could_not_know(node, volume) {
+            if has != last
+                && self.cx.exempts(Exemption::DataUnknownAfterRestore, self.could_not_know(node, volume))
+            {
                 self.cx.log(format_args!("node {node}: the data of {volume} forks"));
                 self.volumes.forked.insert(volume.clone());
             }

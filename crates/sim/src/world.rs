@@ -5,6 +5,8 @@
 //! meantime are dropped.
 
 use std::{
+    cell::RefCell,
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -18,6 +20,7 @@ use model::{
 };
 
 use crate::{
+    Exemption,
     agents::Node,
     bug::Bug,
     check::{
@@ -104,6 +107,7 @@ pub(crate) struct Context {
     pub(crate) bug: Option<Bug>,
     pub(crate) violation: Option<Violation>,
     pub(crate) has_converged: bool,
+    pub(crate) exemptions: RefCell<BTreeSet<Exemption>>,
     queue: Queue<SimEvent>,
     trace: Trace,
 }
@@ -181,6 +185,7 @@ impl World {
             bug,
             violation: None,
             has_converged: false,
+            exemptions: RefCell::default(),
             queue: Queue::new(),
             trace: Trace::new(keeps_lines),
         };
@@ -240,7 +245,14 @@ impl World {
         }
         let (hash, trace) = self.cx.trace.finish();
         let virtual_ms = self.cx.now.since(BEGINNING).0;
-        Outcome { violation: self.cx.violation, virtual_ms, hash, trace, accepted: self.effects.accepted }
+        Outcome {
+            violation: self.cx.violation,
+            virtual_ms,
+            hash,
+            trace,
+            accepted: self.effects.accepted,
+            exemptions: self.cx.exemptions.take(),
+        }
     }
 
     fn handle(&mut self, event: SimEvent) {

@@ -11,7 +11,7 @@ use orchestrator::RolloutLimits;
 use store::{Command, State, Step};
 
 use super::logs::NewEntry;
-use crate::world::World;
+use crate::{Exemption, world::World};
 
 impl World {
     /// Checks the commands that a server passes to its log, if they are new.
@@ -70,7 +70,11 @@ impl World {
             .iter()
             .filter_map(|id| before.replica(*id))
             .filter(|replica| {
-                is_counted(replica) && known(replica) && !stops_for_sharing(before, service, steps, replica)
+                is_counted(replica)
+                    && known(replica)
+                    && !self
+                        .cx
+                        .exempts(Exemption::StopForData, stops_for_sharing(before, service, steps, replica))
             })
             .map(|replica| replica.id)
             .collect();

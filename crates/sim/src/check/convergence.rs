@@ -13,7 +13,13 @@ use manager::View;
 use model::{Desired, Millis, Observed, Phase, Replica, ReplicaId, RolloutPhase, Timestamp};
 use scheduler::Decision;
 
-use crate::{agents::Node, behaviour::Behaviour, server::Server, world::World};
+use crate::{
+    Exemption,
+    agents::Node,
+    behaviour::Behaviour,
+    server::Server,
+    world::{Context, World},
+};
 
 /// The time limit for convergence. The worst case is a rollout and then its rollback that both exceed their deadline,
 /// with retries.
@@ -50,7 +56,10 @@ impl World {
             Some((rule, why)) => {
                 self.convergence.since = None;
                 let waited = now.since(self.plan.calm_at);
-                if self.plan.may_lose_volumes && waited > WITHOUT_CONVERGENCE {
+                if self.cx.exempts(
+                    Exemption::LostVolumes,
+                    self.plan.may_lose_volumes && waited > WITHOUT_CONVERGENCE,
+                ) {
                     self.cx.has_converged = true;
                     self.history.check_linearizable(&mut self.cx);
                 } else if waited > CONVERGENCE_TIMEOUT {
@@ -101,7 +110,7 @@ impl World {
         }
         let services = view.state.services().find_map(|service| self.unsettled_service(view, service));
         services
-            .or_else(|| unplaced(view))
+            .or_else(|| unplaced(&self.cx, view))
             .or_else(|| self.interrupted_volume())
             .or_else(|| self.unsettled_backups(view))
             .or_else(|| self.nodes.iter().find_map(|node| self.unsettled_node(view, node)))
@@ -155,13 +164,15 @@ impl World {
                     continue;
                 }
                 let ports = record.assignment.template.ports.iter().filter_map(|port| port.publish);
-                // The report of one node must not open a port on the others.
-                let is_declared = |publish: &u16| {
-                    let stored = view.state.template_of(replica);
-                    stored
-                        .is_some_and(|stored| stored.ports.iter().any(|port| port.publish == Some(*publish)))
+                let stored = view.state.template_of(replica);
+                let is_confined = |publish: &u16| {
+                    let is_new = stored
+                        .iter()
+                        .flat_map(|stored| &stored.ports)
+                        .all(|port| port.publish != Some(*publish));
+                    self.cx.exempts(Exemption::PortUnknownAfterRestore, is_new)
                 };
-                for publish in ports.filter(|publish| is_local || ready.is_some() && is_declared(publish)) {
+                for publish in ports.filter(|publish| is_local || ready.is_some() && !is_confined(publish)) {
                     expected.entry(publish).or_default().extend(ready);
                 }
             }
@@ -189,11 +200,12 @@ impl World {
     }
 
     pub(super) fn converges(&self, view: &View, replica: &Replica) -> bool {
-        let revision = view.state.revision(&replica.service, replica.revision);
-        // After a restore, a node can run a newer program than the state knows.
         let record = self.nodes.iter().find_map(|node| node.ledger.get(replica.id));
-        revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
-            && record.is_none_or(|record| Behaviour::of(&record.assignment.template.main).converges())
+        let of_revision =
+            view.state.revision(&replica.service, replica.revision).map(|known| &known.template);
+        let running = record.filter(|_| replica.run.is_none()).map(|record| &record.assignment.template);
+        let fails = running.or(of_revision).is_none_or(|template| !Behaviour::of(&template.main).converges());
+        !self.cx.exempts(Exemption::FailingProgram, fails)
     }
 
     fn unsettled_replica(&self, view: &View, node: &Node, replica: &Replica) -> Option<String> {
@@ -232,7 +244,10 @@ impl World {
                 {
                     return Some(format!("{id} has failed and is not replaced"));
                 }
-                if is_paused && running.is_empty() && differs_in_sharing(view, replica) {
+                if self.cx.exempts(
+                    Exemption::PausedRollout,
+                    is_paused && running.is_empty() && differs_in_sharing(view, replica),
+                ) {
                     return None;
                 }
                 let ended = matches!(phase, Some(Phase::Completed | Phase::Failed));
@@ -265,14 +280,17 @@ fn differs_in_sharing(view: &View, replica: &Replica) -> bool {
 }
 
 /// Finds a pending replica that could be scheduled.
-fn unplaced(view: &View) -> Option<String> {
+fn unplaced(cx: &Context, view: &View) -> Option<String> {
     let state = &view.state;
     let (pending, nodes) = scheduler::views(state, &view.observed);
     scheduler::place(&pending, &nodes).into_iter().find_map(|decision| match decision {
         Decision::Placed { replica, node } => {
-            let one = state
-                .replica(replica)
-                .filter(|it| state.explain_outdated(&it.service, it.revision).is_none())?;
+            let one = state.replica(replica).filter(|waiting| {
+                !cx.exempts(
+                    Exemption::OutdatedService,
+                    state.explain_outdated(&waiting.service, waiting.revision).is_some(),
+                )
+            })?;
             Some(format!(
                 "{replica} could be placed on {}, waiting on {:?}",
                 node.0,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use agent_core::ContainerId;
 use model::{Assignment, NodeId, ReplicaId, RevisionNumber, Slot};
 
-use crate::{plan::script, world::World};
+use crate::{Exemption, plan::script, world::World};
 
 /// The latest starts of the plan's script. Each of its deploys has a revision of its own.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ impl World {
         let Some((earlier, on)) = self.scripts.0.insert((assignment.revision, assignment.slot), start) else {
             return;
         };
-        if earlier == id.replica || !self.losses.includes(on) {
+        if earlier == id.replica || !self.cx.exempts(Exemption::ScriptOnLostNode, self.losses.includes(on)) {
             self.cx.violate("only deploys start scripts again", format!("{id} starts after {earlier}"));
         }
     }

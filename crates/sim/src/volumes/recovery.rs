@@ -3,7 +3,7 @@
 use model::{Desired, Millis, Phase, RolloutPhase, Service, VolumeKey, WaitingOn};
 use store::GroupUser;
 
-use crate::{behaviour::Behaviour, plan::UserRequest, world::World};
+use crate::{Exemption, behaviour::Behaviour, plan::UserRequest, world::World};
 
 /// The time in which a replica runs again after the failure of a transfer, if all nodes are connected. It includes the
 /// grace period of its predecessor, and retries of failed actions.
@@ -22,7 +22,10 @@ impl World {
 
     pub(crate) fn check_interruptions(&mut self) {
         let mut interrupted = std::mem::take(&mut self.volumes.interrupted);
-        interrupted.retain(|volume, _| !self.has_resumed(volume) && !self.lacks_resources(volume));
+        interrupted.retain(|volume, _| {
+            !self.has_resumed(volume)
+                && !self.cx.exempts(Exemption::NoRoomAtVolume, self.lacks_resources(volume))
+        });
         // The users of a group can wait for each other until their rollouts are over. Convergence limits that time.
         for (volume, since) in &mut interrupted {
             if self.has_sharing_user(volume, |phase| !phase.is_over()) {

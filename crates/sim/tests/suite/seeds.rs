@@ -10,6 +10,7 @@
 //! ```
 
 use std::{
+    collections::BTreeMap,
     env,
     fmt::Write as _,
     sync::{
@@ -20,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use sim::{Detail, REQUEST_KINDS, Shrunk, run, shrink};
+use sim::{Detail, Exemption, REQUEST_KINDS, Shrunk, run, shrink};
 
 const SEEDS: u64 = 300;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,7 +42,8 @@ fn no_seed_violates_an_invariant() {
         return println!("seed {seed}: converged after {} ms", outcome.virtual_ms);
     }
     let campaign = Campaign::of_environment();
-    let Outcome { done, failed } = campaign.run();
+    let Outcome { done, failed, exemptions } = campaign.run();
+    println!("runs with each exemption: {exemptions:#?}");
     let Some(first) = failed.first() else { return println!("{done} seeds, none failed") };
     panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
 }
@@ -83,6 +85,7 @@ struct Campaign {
 struct Outcome {
     done: u64,
     failed: Vec<u64>,
+    exemptions: BTreeMap<Exemption, u64>,
 }
 
 impl Campaign {
@@ -107,9 +110,12 @@ impl Campaign {
                     return;
                 }
                 let seed = self.first + number;
-                let violation = run(seed, None, Detail::Hash).violation;
+                let sim::Outcome { violation, exemptions, .. } = run(seed, None, Detail::Hash);
                 let (outcome, reported_at) = &mut *outcome.lock().unwrap();
                 outcome.done += 1;
+                for exemption in exemptions {
+                    *outcome.exemptions.entry(exemption).or_default() += 1;
+                }
                 if let Some(violation) = violation {
                     println!("seed {seed}: {violation}");
                     outcome.failed.push(seed);

@@ -6,8 +6,9 @@ use manager::View;
 use model::{Mode, Node as StoredNode, OnFailure, Replica, RolloutPhase, Service};
 
 use crate::{
+    Exemption,
     check::{global::required_slots, schedules},
-    world::World,
+    world::{Context, World},
 };
 
 impl World {
@@ -19,7 +20,7 @@ impl World {
         if let Some(why) = self.unsettled_values(view, service) {
             return Some(why);
         }
-        if let Some(why) = unsettled_runs(view, service) {
+        if let Some(why) = unsettled_runs(&self.cx, view, service) {
             return Some(why);
         }
         let replicas: Vec<&Replica> =
@@ -35,8 +36,15 @@ impl World {
             return Some(format!("{key}: slots {slots:?} of {wanted:?}"));
         }
         match &service.rollout.phase {
-            RolloutPhase::Paused { .. } => None,
-            RolloutPhase::Progressing if may_never_complete(view, service) => None,
+            RolloutPhase::Paused { .. } => {
+                self.cx.exempts(Exemption::PausedRollout, true);
+                None
+            }
+            RolloutPhase::Progressing
+                if self.cx.exempts(Exemption::EndlessRollout, may_never_complete(view, service)) =>
+            {
+                None
+            }
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
                 Some(format!("{key}: {:?}, waiting on {:?}", service.rollout, view.waiting_on(key)))
             }
@@ -48,7 +56,8 @@ impl World {
                     |one: &Replica| service.spec.mode == Mode::Global && !required.contains(&one.slot);
                 let replicas: Vec<&Replica> = replicas.into_iter().filter(|one| !is_left_out(one)).collect();
                 let strange = replicas.iter().find(|replica| replica.revision != service.revision);
-                let doubled = replicas.len() != required.len() && !cannot_move(view, service, &replicas);
+                let doubled = replicas.len() != required.len()
+                    && !self.cx.exempts(Exemption::NowhereToMove, cannot_move(view, service, &replicas));
                 (doubled || strange.is_some()).then(|| format!("{key}: has {replicas:?}"))
             }
         }
@@ -56,7 +65,7 @@ impl World {
 }
 
 /// Returns a run or a schedule that is still at work.
-fn unsettled_runs(view: &View, service: &Service) -> Option<String> {
+fn unsettled_runs(cx: &Context, view: &View, service: &Service) -> Option<String> {
     let (key, runs) = (&service.key, &service.runs);
     if schedules::interval_ms(service).is_some() {
         return Some(format!("{key}: its schedule is handled until {:?}", runs.scheduled_until));
@@ -64,7 +73,8 @@ fn unsettled_runs(view: &View, service: &Service) -> Option<String> {
     if let Some(placed) = view.state.replicas_of(key).find(|one| one.run.is_some() && one.node.is_some()) {
         return Some(format!("{key}: attempt {} remains", placed.id));
     }
-    let active = runs.active().next().filter(|_| !job_may_wait(view, service))?;
+    let active =
+        runs.active().next().filter(|_| !cx.exempts(Exemption::WaitingRun, job_may_wait(view, service)))?;
     Some(format!("{key}: {} is active, waiting on {:?}", active.label(), view.waiting_on(key)))
 }
 

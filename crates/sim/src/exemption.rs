@@ -1,0 +1,41 @@
+//! The accepted reasons for which a check does not apply. A campaign prints in how many runs each one was needed.
+
+use crate::world::Context;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exemption {
+    /// The plan can lose volumes for good, so the cluster need not come to rest.
+    LostVolumes,
+    /// A program fails again and again, so its replica never comes to rest.
+    FailingProgram,
+    /// A paused rollout waits for a person.
+    PausedRollout,
+    /// A rollout ignores its failures, or waits for one that does.
+    EndlessRollout,
+    /// A run waits for room or for a dependency.
+    WaitingRun,
+    /// A replica has to leave its node, but no other one can take it.
+    NowhereToMove,
+    /// A restored state starts no replica of a service that was deployed after its backup.
+    OutdatedService,
+    /// A restored state cannot wait for a replica that it does not know, nor count its resources.
+    ReplicaUnknownAfterRestore,
+    /// A published port that only a node reports must stay closed on the other nodes.
+    PortUnknownAfterRestore,
+    /// A restored state has used a volume before any node could report its newer data.
+    DataUnknownAfterRestore,
+    /// No order of stops keeps a service available while its data is copied or replaced.
+    StopForData,
+    /// The node of a volume has no room for the replica after a failed transfer.
+    NoRoomAtVolume,
+    /// A script starts twice, because one of its nodes was lost.
+    ScriptOnLostNode,
+}
+
+impl Context {
+    /// Returns `applies`, and records the exemption if it does.
+    pub(crate) fn exempts(&self, exemption: Exemption, applies: bool) -> bool {
+        self.exemptions.borrow_mut().extend(applies.then_some(exemption));
+        applies
+    }
+}
