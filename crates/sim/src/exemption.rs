@@ -8,6 +8,8 @@ pub enum Exemption {
     LostVolumes,
     /// A program fails again and again, so its replica never comes to rest.
     FailingProgram,
+    /// A program runs without a readiness probe, so its node cannot tell that it does not serve.
+    NoProbe,
     /// A paused rollout waits for a person.
     PausedRollout,
     /// A rollout ignores its failures, or waits for one that does.
@@ -28,6 +30,8 @@ pub enum Exemption {
     StopForData,
     /// The node of a volume has no room for the replica after a failed transfer.
     NoRoomAtVolume,
+    /// A user has stopped or paused the service. Paused replicas get no probes, and keep their endpoints.
+    HaltedService,
     /// A script starts twice, because one of its nodes was lost.
     ScriptOnLostNode,
 }

@@ -109,7 +109,8 @@ fn stops_for_sharing(state: &State, service: &Service, steps: &[Step], replica: 
     let target = state.revision(&service.key, target_after(service, steps));
     let changes =
         |one: &VolumeUse| target.is_some_and(|next| next.template.shares(&one.key.name) != one.is_shared);
-    is_switching || uses.iter().any(changes)
+    let is_replaced = state.has_other_copy(replica, |key| Some(state.volumes().get(key)?.current.id));
+    is_switching || is_replaced || uses.iter().any(changes)
 }
 
 /// Returns the revisions whose replicas count for availability; `None` for all. Before the end of the stages, and in a

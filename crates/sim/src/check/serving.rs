@@ -3,9 +3,9 @@
 use std::net::SocketAddrV4;
 
 use agent_core::Published;
-use model::Millis;
+use model::{Millis, Operation};
 
-use crate::world::World;
+use crate::{Exemption, world::World};
 
 /// The time for two failed readiness probes, at most two seconds and a timeout apart, and for the agent and its load
 /// balancer.
@@ -53,6 +53,11 @@ impl World {
         let host = &self.nodes[node].host;
         let replica = host.sandboxes.iter().find(|(_, address)| *address == backend.ip());
         let Some(main) = replica.and_then(|(id, _)| host.main_of(*id)) else { return false };
-        main.template.main.health.readiness.is_none() || main.lifecycle.is_ready(self.cx.calm, self.cx.now)
+        let record = replica.and_then(|(id, _)| self.nodes[node].ledger.get(*id));
+        let is_paused =
+            record.is_some_and(|record| record.assignment.instruction.operation == Operation::Pause);
+        main.template.main.health.readiness.is_none()
+            || main.lifecycle.is_ready(self.cx.calm, self.cx.now)
+            || self.cx.exempts(Exemption::HaltedService, is_paused)
     }
 }

@@ -63,6 +63,8 @@ impl World {
         let service = state.mounting_services(volume).next().map(|service| &**service).filter(can_run);
         // Its replicas may have to wait for a migration.
         let service = service.filter(|service| service.rollout.awaited_run.is_none());
+        let service =
+            service.filter(|service| !self.cx.exempts(Exemption::HaltedService, service.halt().is_some()));
         let is_wanted = service.is_some_and(|service| volume.slot.get() <= service.wanted());
         // A replica that has failed by itself is replaced only after a pause.
         let slot = service.into_iter().flat_map(|service| state.replicas_of(&service.key));

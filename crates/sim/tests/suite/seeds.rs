@@ -53,9 +53,23 @@ fn no_seed_violates_an_invariant() {
 /// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, and halted services.
 #[test]
 fn rare_seeds_violate_no_invariant() {
-    for seed in
-        [539, 858, 1106, 1281, 1517, 1641, 2_279_307_017, 2_860_665_304, 1438, 1346, 3_586_315_589, 805]
-    {
+    for seed in [
+        539,
+        858,
+        1106,
+        1281,
+        1517,
+        1641,
+        2_279_307_017,
+        2_860_665_304,
+        3_586_315_105,
+        3_586_315_560,
+        3_586_315_647,
+        1438,
+        1346,
+        3_586_315_589,
+        805,
+    ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
 }
