@@ -106,7 +106,13 @@ impl World {
 fn decision_after_restore(view: &View) -> Option<UserRequest> {
     let mut possible = view.state.services().filter(|it| {
         let is_changed = view.state.after_restore().generations.get(&it.key) != Some(&it.generation);
-        let has_failed = is_changed && matches!(it.rollout.phase, RolloutPhase::RolledBack { .. });
+        let has_failed = is_changed
+            && matches!(
+                it.rollout.phase,
+                RolloutPhase::RollingBack { .. }
+                    | RolloutPhase::RolledBack { .. }
+                    | RolloutPhase::Paused { .. }
+            );
         it.rollout.awaited_run.is_none() && !has_failed
     });
     let outdated = possible.find(|it| view.state.explain_outdated(&it.key, it.revision).is_some())?;

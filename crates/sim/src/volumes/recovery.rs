@@ -117,7 +117,14 @@ impl World {
             view.state.volumes().get(&it.volume).is_none() && copies.to_adopt(&it.volume).is_none()
         });
         if let Some(volume) = advised {
-            self.user_asks_now(UserRequest::Adopt(volume));
+            // Servers refuse a copy on a cordoned node, and say so.
+            let holder = copies.held(&volume).find(|(copy, _)| Some(copy.id) == copies.to_adopt(&volume));
+            let closed = holder
+                .and_then(|(copy, _)| view.state.node(copy.node))
+                .filter(|node| !node.scheduling.is_open());
+            let index =
+                closed.and_then(|closed| self.nodes.iter().position(|node| node.info.id == closed.info.id));
+            self.user_asks_now(index.map_or(UserRequest::Adopt(volume), UserRequest::Uncordon));
         } else if let Some(left) = of_lost_host {
             let request = manager::VolumeRequest::RemoveCopy { volume: left.volume, copy: left.copy.id };
             self.user_asks_now(UserRequest::Plain(manager::Request::Volume(request)));
