@@ -38,8 +38,10 @@ impl World {
     pub(crate) fn check_effect(&mut self, id: RequestId) {
         let Some((request, since)) = self.effects.sent.remove(&id) else { return };
         let entries = std::iter::successors(Some(since), |at| self.agreement.committed_after(Some(*at)));
-        match entries.filter_map(|at| self.logs.state_at(at)).find_map(|state| kind_if_done(&request, state))
-        {
+        let states = Vec::from_iter(entries.filter_map(|at| self.logs.state_at(at)));
+        // The first pair has no change. It satisfies only idempotent requests, whose rows do not use `before`.
+        let mut changes = states.first().into_iter().chain(&states).zip(&states);
+        match changes.find_map(|(before, state)| kind_if_done(&request, before, state)) {
             Some(kind) => self.effects.accepted.extend([kind]),
             None => self.cx.violate("acknowledged requests have their effect", format!("{request:?}")),
         }
@@ -48,12 +50,12 @@ impl World {
 
 /// Defines the match over all kinds together with their list, which therefore cannot miss one.
 macro_rules! effects {
-    ($state:ident; $($group:ident { $($kind:pat => $is_done:expr,)* })*) => {
+    ($before:ident, $state:ident; $($group:ident { $($kind:pat => $is_done:expr,)* })*) => {
         /// The patterns of all kinds of requests.
         pub const REQUEST_KINDS: &[&str] = &[$($(stringify!($kind),)*)*];
 
         /// Returns the kind of a request if the state shows its effect.
-        fn kind_if_done(request: &Sent, $state: &State) -> Option<&'static str> {
+        fn kind_if_done(request: &Sent, $before: &State, $state: &State) -> Option<&'static str> {
             match request {
                 $($($group($kind) => $is_done.then_some(stringify!($kind)),)*)*
             }
@@ -62,7 +64,7 @@ macro_rules! effects {
 }
 
 effects! {
-    state;
+    before, state;
     // Other checkers judge these: `history` by generations, `stages` by pauses, `availability` by the moved replicas.
     Write {
         Request::Apply { dry_run: true, .. } => true,
@@ -77,13 +79,16 @@ effects! {
         Request::ClearNamespace { name, is_expired: true, .. } => state.preview(name).is_none(),
         Request::Scale { service, replicas } => state.service(service).is_some_and(|it| it.spec.replicas == *replicas),
         Request::UndoRelease { service, .. } => state.service(service).is_some_and(|it| is_taken_back(state, it)),
-        Request::Restart { service } => state.service(service).is_some_and(|it| it.spec.template.restart_nonce > 0),
+        Request::Restart { service } => before.service(service).zip(state.service(service))
+            .is_some_and(|(old, new)| new.spec.template.restart_nonce > old.spec.template.restart_nonce),
         Request::Pause { service } =>
             state.service(service).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Paused { .. })),
         Request::Abort { service } => state.service(service).is_some_and(|it| it.revision != it.rollout.to),
         Request::Maintenance { service, text } => state.service(service).is_some_and(|it| it.maintenance == *text),
         Request::Instruct { service, instruction } =>
-            state.service(service).is_some_and(|it| it.instruction.operation == instruction.operation && !it.resumes),
+            before.service(service).zip(state.service(service)).is_some_and(|(old, new)| {
+                new.instruction != old.instruction && new.instruction.operation == instruction.operation && !new.resumes
+            }),
         Request::Run { service, request: RunRequest::Start { cause } } =>
             state.service(service).is_some_and(|it| it.runs.iter().any(|run| run.cause == *cause)),
         Request::Run { service, request: RunRequest::Cancel { .. } } =>
@@ -100,13 +105,15 @@ effects! {
         }),
         Request::Node { node, request: NodeRequest::Remove { .. } } => state.node(*node).is_none(),
 
-        Request::Volume(VolumeRequest::Move { volume, .. }) => transfer(state, volume) == Some(TransferPurpose::Move),
+        Request::Volume(VolumeRequest::Move { volume, .. }) =>
+            new_transfer(before, state, volume) == Some(TransferPurpose::Move),
         Request::Volume(VolumeRequest::Snapshot { volume }) =>
-            transfer(state, volume) == Some(TransferPurpose::Snapshot),
+            new_transfer(before, state, volume) == Some(TransferPurpose::Snapshot),
         Request::Volume(VolumeRequest::Cancel { volume }) => transfer(state, volume).is_none(),
         Request::Volume(VolumeRequest::Restore { volume, copy }) => state.volumes().next_copy(volume) == Some(*copy),
-        Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume).is_some(),
         Request::Volume(VolumeRequest::Remove { volume } | VolumeRequest::Retire { volume }) => state.volumes().get(volume).is_none(),
+        Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume)
+            .is_some_and(|new| before.volumes().get(volume).is_none_or(|old| new.generation > old.generation)),
         // A copy on a removed node is only forgotten.
         Request::Volume(VolumeRequest::RemoveCopy { volume, copy }) => state.volumes().unwanted().any(|it| it.id == *copy)
             || state.volumes().get(volume).is_some_and(|it| it.copies().any(|it| it.id == *copy && state.node(it.node).is_none())),
@@ -184,6 +191,13 @@ fn is<T: PartialEq>(stored: Option<&Arc<T>>, expected: &T) -> bool {
 /// Returns the purpose of the active transfer of a volume.
 fn transfer(state: &State, volume: &VolumeKey) -> Option<TransferPurpose> {
     state.volumes().transfer_of(volume).filter(|it| !it.has_failed()).map(|it| it.purpose)
+}
+
+/// Returns the purpose of a transfer that has just begun. It may have replaced another one.
+fn new_transfer(before: &State, state: &State, volume: &VolumeKey) -> Option<TransferPurpose> {
+    let [old, new] =
+        [before, state].map(|state| state.volumes().transfer_of(volume).map(|last| &last.copies));
+    transfer(state, volume).filter(|_| old != new)
 }
 
 fn is_taken_back(state: &State, service: &Service) -> bool {
