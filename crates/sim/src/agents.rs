@@ -36,6 +36,7 @@ pub(crate) struct Node {
     /// The number of actions after which the agent crashes.
     pub(crate) crash_after: Option<u32>,
     pub(crate) unreachable_until: Timestamp,
+    pub(crate) without_agent_until: Timestamp,
     /// Set if the host is off for good: the time from which users ask to remove the node.
     pub(crate) removed_from: Option<Timestamp>,
     pub(crate) wall: HostClock,
@@ -105,6 +106,7 @@ impl Node {
             host,
             crash_after: None,
             unreachable_until: Timestamp(0),
+            without_agent_until: Timestamp(0),
             removed_from: None,
             wall: plan.clock,
             clock: plan.clock,
@@ -131,6 +133,9 @@ impl World {
     pub(crate) fn agent_starts(&mut self, node: usize) {
         if self.nodes[node].agent.is_some() || self.nodes[node].removed_from.is_some() {
             return;
+        }
+        if self.cx.now < self.nodes[node].without_agent_until {
+            return self.cx.at(self.nodes[node].without_agent_until, SimEvent::AgentStarts { node });
         }
         self.nodes[node].incarnation += 1;
         let incarnation = self.nodes[node].incarnation;

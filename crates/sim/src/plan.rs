@@ -132,6 +132,11 @@ pub(crate) enum Fault {
         node: usize,
         actions: u32,
     },
+    /// Crashes the agent, and keeps it from starting, while its containers continue.
+    AgentOutage {
+        node: usize,
+        lasts: Millis,
+    },
     /// Asks the agent to shut down and to stop all containers.
     AgentStop {
         node: usize,
@@ -292,6 +297,23 @@ impl Plan {
         plan
     }
 
+    /// Leaves replicas that need a lease to their keepers, until other nodes have replaced them.
+    fn add_agent_outage(&mut self, random: &mut Random) {
+        if self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear)) {
+            return;
+        }
+        let mut draft = ServiceDraft::draw(5, &crate::behaviour::Behaviour::SOUND, random);
+        draft.spec.replicas = 2;
+        draft.spec.depends_on.clear();
+        draft.spec.depends_on_start.clear();
+        draft.spec.template.on_partition = model::OnPartition::Stop;
+        draft.resolve_contradictions();
+        self.requests.push((self.calm_at, UserRequest::Apply(vec![(key(5), draft)])));
+        self.faults
+            .push((self.calm_at + Millis(8_000), Fault::AgentOutage { node: 0, lasts: Millis(60_000) }));
+        self.calm_at = self.calm_at + Millis(9_000);
+    }
+
     /// Adds the parts that only some plans have, and sorts requests and faults by time.
     fn complete(&mut self, random: &mut Random) {
         if let Some(mut for_workloads) = workloads::generator(self.seed) {
@@ -314,6 +336,7 @@ impl Plan {
             (6, Plan::add_restrictions),
             (6, Plan::add_administration),
             (8, Plan::add_script),
+            (20, Plan::add_agent_outage),
         ];
         for (one_in, add) in parts {
             let mut random = random.fork();

@@ -344,6 +344,10 @@ impl World {
                 }
             }
             Fault::AgentCrash { node, actions } => self.nodes[node].crash_after = Some(actions),
+            Fault::AgentOutage { node, lasts } => {
+                self.agent_crashes(node);
+                self.nodes[node].without_agent_until = self.cx.now + lasts;
+            }
             Fault::AgentStop { node } => self.agent_stops(node),
             Fault::NodeReboot { node } => self.reboot(node),
             Fault::HostLost { node, removed_after } => self.lose_host(node, removed_after),
