@@ -17,6 +17,7 @@
 //! - [`migrations`]: replicas start only after their migration, and migrations do not overlap.
 //! - [`stages`]: canary and blue-green rollouts keep their shares, pauses and baselines, and fail only bad releases.
 //! - [`global`]: exactly the eligible nodes end with a replica of a global service.
+//! - [`problems`]: a lasting outage has a problem, and a healthy cluster has none.
 //! - [`convergence`]: after the last fault, the cluster converges to the desired state in bounded time.
 //!
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
@@ -34,6 +35,7 @@ pub(crate) mod logs;
 mod manifests;
 pub(crate) mod migrations;
 pub(crate) mod node_loss;
+mod problems;
 pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod scripts;

@@ -111,6 +111,11 @@ impl Server {
         Server { contacts, ..Server::new(Recovered::joining(id), random, disk_lies) }
     }
 
+    /// Returns the time that the running process sees.
+    pub(crate) fn own_time(&self, now: Timestamp) -> Option<Timestamp> {
+        self.running.as_ref().map(|running| running.clock.shows(now))
+    }
+
     pub(crate) fn is_up(&self) -> bool {
         self.running.is_some()
     }

@@ -81,6 +81,9 @@ impl World {
         if let Some(why) = self.nodes.iter().find_map(|node| self.unenforced(view, node)) {
             return Some(("nodes enforce the declared access", why));
         }
+        if let Some(wrong) = self.wrong_problems(self.leading()?, view) {
+            return Some(wrong);
+        }
         let why = self.wrong_global_replicas(self.logs.state_at(self.agreement.newest())?)?;
         Some(("exactly the eligible nodes have a global replica", why))
     }
@@ -170,7 +173,7 @@ impl World {
                         .iter()
                         .flat_map(|stored| &stored.ports)
                         .all(|port| port.publish != Some(*publish));
-                    self.cx.exempts(Exemption::PortUnknownAfterRestore, is_new)
+                    self.cx.exempts(Exemption::PortUnknownAfterRestore, is_new && replica.reported.is_some())
                 };
                 for publish in ports.filter(|publish| is_local || ready.is_some() && !is_confined(publish)) {
                     expected.entry(publish).or_default().extend(ready);

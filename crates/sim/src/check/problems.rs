@@ -1,0 +1,81 @@
+//! The problems that users see agree with the processes on the hosts. Problems begin and end with a delay, so this is a
+//! condition of convergence.
+
+use manager::View;
+use model::{Problem, ProblemKind, RolloutPhase, Service, Subject};
+use problems::Facts;
+
+use super::global::required_slots;
+use crate::{Exemption, behaviour::Behaviour, world::World};
+
+impl World {
+    /// Returns the rule that the problems of a cluster at rest violate, with the reason.
+    pub(super) fn wrong_problems(&self, leader: usize, view: &View) -> Option<(&'static str, String)> {
+        let wall = self.servers[leader].wall.shows(self.cx.now);
+        let now = view.clock.cluster_time(self.servers[leader].own_time(self.cx.now)?);
+        let found = problems::find(view, Facts { now, wall, ..Facts::default() }).problems;
+        let mut unnamed = view
+            .state
+            .services()
+            .filter(|service| !found.iter().any(|problem| problem.is_about(&service.key)));
+        if let Some(service) = unnamed.find(|service| self.is_out(view, service)) {
+            let Service { key, rollout, .. } = &**service;
+            let detail =
+                format!("{key}: {:?}, waiting on {:?}; found {found:?}", rollout.phase, view.waiting_on(key));
+            return Some(("a lasting outage has a problem", detail));
+        }
+        let baseless = found.iter().find(|problem| !self.has_cause(view, problem))?;
+        Some(("a healthy cluster has no problem", format!("{baseless:?}")))
+    }
+
+    /// Whether a service is meant to answer at a port, but none of its replicas does.
+    fn is_out(&self, view: &View, service: &Service) -> bool {
+        !service.spec.is_job()
+            && !service.spec.template.ports.is_empty()
+            && !required_slots(&view.state, service).is_empty()
+            && !view.state.replicas_of(&service.key).any(|replica| self.serves(replica))
+            && !self.cx.exempts(Exemption::HaltedService, service.halt().is_some())
+            && !self.cx.exempts(Exemption::NoProbe, self.runs_without_probe(view, service))
+    }
+
+    fn runs_without_probe(&self, view: &View, service: &Service) -> bool {
+        let replicas = view.state.replicas_of(&service.key);
+        let mut programs =
+            replicas.filter_map(|replica| self.nodes.iter().find_map(|node| node.host.main_of(replica.id)));
+        programs.any(|program| program.template.main.health.readiness.is_none())
+    }
+
+    fn has_cause(&self, view: &View, problem: &Problem) -> bool {
+        match (problem.kind, &problem.subject) {
+            (ProblemKind::StateOutdated, _) => self.backups.was_restored(),
+            (ProblemKind::VolumeData, _) => {
+                self.backups.was_restored() || self.nodes.iter().any(|node| node.removed_from.is_some())
+            }
+            // The simulated destination fails at random, and a failed check is repeated only much later.
+            (ProblemKind::BackupFailed, _) if problem.reason.ends_with("503") => true,
+            // All hosts of a cluster at rest are connected.
+            (ProblemKind::NodeLost | ProblemKind::ServerLost, _) => false,
+            (_, Subject::Service(key) | Subject::Job(key)) => {
+                view.state.service(key).is_some_and(|service| !self.is_healthy(view, service))
+            }
+            (_, Subject::Route { service, .. }) => view
+                .state
+                .service(service)
+                .is_some_and(|service| service.wanted() == 0 || !self.is_healthy(view, service)),
+            _ => view.state.services().any(|service| !self.is_healthy(view, service)),
+        }
+    }
+
+    fn is_healthy(&self, view: &View, service: &Service) -> bool {
+        let has_failed_run = service.runs.iter().any(|run| run.result() != Some(model::RunResult::Succeeded));
+        matches!(service.rollout.phase, RolloutPhase::Completed { .. })
+            && Behaviour::SOUND.contains(&Behaviour::of(&service.spec.template.main))
+            && service.maintenance.is_none()
+            && !service.spent_slots().values().any(|script| *script != model::ScriptState::Succeeded)
+            && !has_failed_run
+            && view
+                .state
+                .replicas_of(&service.key)
+                .all(|replica| self.converges(view, replica) && self.serves(replica))
+    }
+}
