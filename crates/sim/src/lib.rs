@@ -30,6 +30,7 @@ mod outcome;
 mod plan;
 mod queue;
 mod random;
+mod recovery;
 mod restore;
 mod server;
 mod sessions;
@@ -66,5 +67,12 @@ pub fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Outcome {
 }
 
 fn run_plan(plan: Plan, bug: Option<Bug>, detail: Detail) -> Outcome {
-    World::new(plan, bug, detail == Detail::Lines).run()
+    let mut world = World::new(plan, bug, detail == Detail::Lines);
+    world.run();
+    let successor = world.successor(detail);
+    let outcome = world.outcome();
+    let Some(mut successor) = successor else { return outcome };
+    successor.run();
+    successor.check_recovered();
+    outcome.followed_by(successor.outcome())
 }

@@ -28,3 +28,16 @@ pub struct Outcome {
     pub accepted: BTreeSet<&'static str>,
     pub exemptions: BTreeSet<crate::Exemption>,
 }
+
+impl Outcome {
+    pub(crate) fn followed_by(self, next: Outcome) -> Outcome {
+        Outcome {
+            violation: self.violation.or(next.violation),
+            virtual_ms: self.virtual_ms + next.virtual_ms,
+            hash: self.hash.rotate_left(1) ^ next.hash,
+            trace: [self.trace, next.trace].concat(),
+            accepted: &self.accepted | &next.accepted,
+            exemptions: &self.exemptions | &next.exemptions,
+        }
+    }
+}

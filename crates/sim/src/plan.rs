@@ -297,6 +297,30 @@ impl Plan {
         plan
     }
 
+    /// Returns the plan of a new cluster on similar hosts, which imports a lost one and has faults during its restores.
+    pub(crate) fn of_successor(&self, parts: Vec<store::State>) -> Plan {
+        let mut random = Random::new(!self.seed);
+        let import = |part| {
+            UserRequest::Plain(manager::Request::Backup(store::BackupChange::Import { part: Box::new(part) }))
+        };
+        // All nodes have joined by then, and the import ends before the next periodic check.
+        let times = (10_001..).map(|ms| BEGINNING + Millis(ms));
+        let hosts = Hosts { servers: 1, nodes: self.nodes.len(), gentle: false };
+        let fault = |_| (BEGINNING + random.millis(11_000, 16_000), hosts.draw_fault(&mut random));
+        Plan {
+            seed: !self.seed,
+            servers: 1,
+            nodes: self.nodes.iter().map(|node| NodePlan { joins_after: Millis::ZERO, ..*node }).collect(),
+            requests: times.zip(parts.into_iter().map(import)).collect(),
+            faults: (0..3).map(fault).collect(),
+            calm_at: BEGINNING + Millis(20_000),
+            gentle: false,
+            outage: None,
+            sent_by_ci: BTreeSet::new(),
+            ..self.clone()
+        }
+    }
+
     /// Leaves replicas that need a lease to their keepers, until other nodes have replaced them.
     fn add_agent_outage(&mut self, random: &mut Random) {
         if self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear)) {

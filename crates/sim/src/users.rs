@@ -35,7 +35,7 @@ const MAX_SERVICES: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Users {
-    last_id: u64,
+    pub(crate) last_id: u64,
     writes: BTreeMap<RequestId, PendingWrite>,
     reads: BTreeMap<ReadId, PendingRead>,
     /// Requests whose users no longer wait. A response may still arrive.

@@ -230,7 +230,7 @@ impl World {
     }
 
     /// Runs until the cluster has converged or an invariant is violated.
-    pub(crate) fn run(mut self) -> Outcome {
+    pub(crate) fn run(&mut self) {
         while let Some((at, event)) = self.cx.queue.pop() {
             self.cx.now = at;
             let happened = catch_unwind(AssertUnwindSafe(|| self.handle(event)));
@@ -243,6 +243,9 @@ impl World {
                 break;
             }
         }
+    }
+
+    pub(crate) fn outcome(self) -> Outcome {
         let (hash, trace) = self.cx.trace.finish();
         let virtual_ms = self.cx.now.since(BEGINNING).0;
         Outcome {

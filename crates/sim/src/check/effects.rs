@@ -121,7 +121,8 @@ effects! {
             state.volumes().is_unwanted(*copy) || state.node(copy.node).is_none(),
 
         Request::Backup(BackupChange::Configure { destination }) => state.backups().destination() == destination.as_ref(),
-        Request::Backup(BackupChange::Import { part }) => state.backups().are_on() || !part.backups().are_on(),
+        Request::Backup(BackupChange::Import { part }) => part.backups().are_on() == state.backups().are_on()
+            && part.services().all(|lost| state.service(&lost.key).is_some_and(|new| new.spec == lost.spec)),
         Request::Backup(BackupChange::Request { subjects }) => !state.backups().are_on()
             || subjects.iter().all(|it| state.backups().record(it).is_some_and(|it| it.requested.is_some())),
         Request::Backup(BackupChange::Ended { subjects, failure, .. }) =>

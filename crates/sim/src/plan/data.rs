@@ -6,7 +6,7 @@ use model::{
     BackupDestination, BackupPolicy, BackupStorage, BackupSubject, Millis, Mode, OnDrain, PlacementRules,
     Retention, SecretText, ServiceKey, Settings, Slot, Timestamp, VolumeKey,
 };
-use store::{BackupChange, State};
+use store::BackupChange;
 
 use super::{Fault, Plan, ServiceDraft, UserRequest, VolumeAction, draw_node, moment};
 use crate::{
@@ -181,12 +181,6 @@ impl Sequence<'_> {
         };
         let destination = BackupDestination::new(storage, secret(), BEGINNING);
         let request = |change| UserRequest::Plain(Request::Backup(change));
-        // The import of an empty cluster sets the destination, if it comes before the first service.
-        let parts =
-            State::default().import_parts(&self.service.name, destination.clone(), Default::default());
-        self.plan.requests.extend(
-            parts.into_iter().map(|part| (BEGINNING, request(BackupChange::Import { part: Box::new(part) }))),
-        );
         self.ask(request(BackupChange::Configure { destination: Some(destination) }));
         let (keep, before_deploy) =
             (Some(Retention { last: 1, ..Retention::default() }), self.random.one_in(2));

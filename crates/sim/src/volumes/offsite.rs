@@ -5,10 +5,13 @@ use manager::{Request, View};
 use model::{
     BackupSubject, ClusterId, IdSource, Millis, NodeId, RestoreCause, StoredBackup, Timestamp, VolumeKey,
 };
-use store::{BackupChange, ReportedCopies};
+use store::{BackupChange, ReportedCopies, State};
 
-use super::Directory;
-use crate::{plan::UserRequest, world::World};
+use super::{Directory, Volumes};
+use crate::{
+    plan::{UserRequest, name},
+    world::World,
+};
 
 /// The schedule of the plan's database, and the age that its last backup may have in a calm cluster.
 pub(crate) const SCHEDULE: &str = "*/5 * * * * *";
@@ -137,6 +140,29 @@ impl World {
         let restores =
             recovery.restores(&view.state, RestoreCause::LostHost, None, &mut IdSource::new(self.cx.now.0));
         UserRequest::Plain(Request::Backup(BackupChange::Restore { restores, lost: Some(node) }))
+    }
+
+    /// Returns the parts that `wharf backup recover-cluster` imports. `None` without a destination.
+    pub(crate) fn cluster_recovery(&self, lost: &State) -> Option<Vec<State>> {
+        let destination = lost.backups().destination()?.clone();
+        let all = &self.volumes.offsite.stored;
+        let recovery = Choice { all, id: "", not_after: None }.for_cluster(lost);
+        let records = recovery.records(&state, all, &mut IdSource::new(self.cx.now.0));
+        Some(lost.clone().import_parts(&name("dashboard"), destination, records))
+    }
+
+    /// Takes over the destination of a lost cluster. Replicas must find the data of its last backups.
+    pub(crate) fn inherit_backups(&mut self, lost: &State, volumes: Volumes) {
+        for volume in lost.volumes().iter().filter(|volume| volumes.offsite.has_backup(volume)) {
+            let last = volumes.offsite.saved.iter().rfind(|saved| saved.volume == volume.key);
+            self.volumes
+                .written
+                .extend(last.map(|saved| (volume.key.clone(), (saved.content, volume.current.id))));
+        }
+        let Offsite { stored, mut saved, .. } = volumes.offsite;
+        saved.iter_mut().for_each(|saved| saved.at = self.cx.now);
+        self.volumes.offsite = Offsite { stored, saved, ..Offsite::default() };
+        self.volumes.last = volumes.last;
     }
 
     /// Returns a restore that a node could make, or a volume whose schedule is not followed.
