@@ -133,7 +133,7 @@ impl Workload<'_> {
         let detail = || seen.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
         let out = |kind, words, since| Some(Trouble { kind, words, since, is_out: true, is_in_logs: false });
         if seen.phase <= Phase::Preparing {
-            let is_stuck = seen.message.is_some() && self.now.since(replica.placed_at?) >= PREPARATION;
+            let is_stuck = seen.message.is_some() && self.has_lasted(replica.placed_at?, PREPARATION);
             return out(ProblemKind::NotReady, format!("cannot start{}", detail()), replica.placed_at)
                 .filter(|_| is_stuck);
         }

@@ -93,6 +93,11 @@ impl Workload<'_> {
         self.view.state.replicas_of(&self.service.key)
     }
 
+    /// Whether a span has passed since a stored time. That time is in the future after the cluster's clock was set back.
+    pub(super) fn has_lasted(&self, since: Timestamp, span: Millis) -> bool {
+        self.now.since(since).max(since.since(self.now)) >= span
+    }
+
     /// Whether no successor of a replica has become ready yet. One without a report may have.
     fn awaits_successor(&self, lost: &Replica) -> bool {
         let is_missing = |new: &Arc<Replica>| {
@@ -149,7 +154,7 @@ impl Workload<'_> {
         let (count, oldest) = unplaced.fold((0, None::<&Arc<Replica>>), |(count, oldest), next| {
             (count + 1, oldest.filter(|it| it.created_at <= next.created_at).or(Some(next)))
         });
-        let oldest = oldest.filter(|replica| self.now.since(replica.created_at) >= UNPLACED_AFTER)?;
+        let oldest = oldest.filter(|replica| self.has_lasted(replica.created_at, UNPLACED_AFTER))?;
         let placement = waiting.iter().find_map(|waiting| match waiting {
             WaitingOn::Placement { reason, .. } => Some(reason),
             _ => None,
