@@ -94,6 +94,8 @@ impl Host {
                 self.provisional.started.notify_one();
             } else {
                 self.volumes.create_with(&copy_name(&key, *id)?, fill)?;
+                // Users can adopt only reported copies.
+                self.provisional.reporter.notify_one();
             }
             notes.extend(self.limit_volume(&key, *id, assignment.template.volume_size(name))?);
         }
