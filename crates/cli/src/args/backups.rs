@@ -17,8 +17,8 @@ pub struct Backups {
 pub enum BackupVerb {
     /// Choose the destination, and back up everything daily from now on
     #[command(
-        after_help = "The credentials of a bucket are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Run the command \
-        again to change them, or to get the recovery key again.\n\n\
+        after_help = "The credentials of a bucket are read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and \
+        AWS_SESSION_TOKEN. Run the command again to change them, or to get the recovery key again.\n\n\
         Examples:\n  \
         wharf backup setup https://s3.eu-central-1.amazonaws.com/acme-backups/wharf\n  \
         wharf backup setup /mnt/nas/wharf"
@@ -148,7 +148,8 @@ pub enum BackupVerb {
 
 #[derive(Clone, Debug, Args)]
 pub struct Destination {
-    /// A bucket as https://HOST/BUCKET/PREFIX, or the absolute path of a folder that all hosts mount
+    /// A bucket as https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX, or the absolute path of a folder that all
+    /// hosts mount
     #[arg(value_name = "DESTINATION")]
     pub location: String,
     /// File with the recovery key. By default, wharf-recovery.key in your home folder

@@ -86,7 +86,7 @@ fn request(volumes: &[&Volume], id: &str) -> v1::RestoreBackupsRequest {
     let sources = volumes.iter().map(|volume| (subject(&volume.key), subject(&volume.key))).collect();
     v1::RestoreBackupsRequest {
         scope: Some(Scope::Volumes(Volumes { sources, ..Default::default() })),
-        choice: Some(v1::BackupChoice { id: id.to_owned(), ..Default::default() }),
+        choice: Some(v1::BackupChoice { id: id.to_owned(), not_after_unix_ms: None }),
         dry_run: false,
     }
 }

@@ -33,7 +33,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
         &format!("{}/backups", urls::volume(key)),
         item.last_at_unix_ms.map(|at| ("last", at)),
     );
-    let can_start = answer.location.is_some() && !answer.is_drill && !item.is_excluded;
+    let can_start = answer.location.is_some() && !answer.is_drill && !answer.is_copy && !item.is_excluded;
     let body = html! {
         (widgets::heading(key.to_string(), html! { @if can_start { (actions::back_up(&visit.session, key)) } }))
         div #volume .card { (super::volumes::table([&found])) }

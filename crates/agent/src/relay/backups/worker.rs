@@ -60,12 +60,11 @@ pub fn run() -> io::Result<ExitCode> {
 
 fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>> {
     let v1::BackupJob { storage, key, is_read_only, cache, work } = job;
-    let v1::BackupStorage { location, region, access_key, secret_key, ca, .. } = storage.unwrap_or_default();
+    let v1::BackupStorage { location, region, access_key, secret_key, ca, session_token } =
+        storage.unwrap_or_default();
     let storage = match location.starts_with('/') {
         true => Storage::Folder(location.into()),
-        false => {
-            Storage::S3 { url: location, region, access_key, secret_key, session_token: None, ca_pem: ca }
-        }
+        false => Storage::S3 { url: location, region, access_key, secret_key, session_token, ca_pem: ca },
     };
     let access = Access { storage, is_read_only, cache: Some(cache.into()) };
     let open = || access.open(&key);

@@ -28,6 +28,11 @@ pub(super) async fn set_up(
         say(format_args!("created a new key in {}", path.display()));
     }
     let own = path.exists().then(|| read_key(&path)).transpose()?;
+    if storage.session_token.is_some() {
+        warn_of(&[
+            "backups fail once AWS_SESSION_TOKEN expires, until you repeat this command with new credentials",
+        ]);
+    }
     let access = v1::BackupAccess { storage: Some(storage), recovery_key: own.clone().unwrap_or_default() };
     request.change = Some(Change::SetUp(access));
     let done = client.change_backups(request).await?.into_inner();
@@ -98,9 +103,7 @@ fn storage(destination: &Destination) -> Result<v1::BackupStorage, Failure> {
         };
     }
     let [access_key, secret_key] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| {
-        let value =
-            std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
-        value.ok_or_else(|| {
+        variable(name).ok_or_else(|| {
             Failure::new(format!("{name} is not set"))
                 .help("export AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY with a lasting key of the bucket")
         })
@@ -112,8 +115,12 @@ fn storage(destination: &Destination) -> Result<v1::BackupStorage, Failure> {
         access_key: access_key?,
         secret_key: secret_key?,
         ca,
-        session_token: None,
+        session_token: variable("AWS_SESSION_TOKEN"),
     })
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 /// Also accepts the notation of restic.
@@ -125,7 +132,7 @@ fn normalized(text: &str) -> Option<String> {
         rest => rest.unwrap_or(text).to_owned(),
     };
     let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"))?;
-    (rest.contains('/') && !rest.contains('@')).then_some(url)
+    (rest.contains(['/', '.']) && !rest.contains('@')).then_some(url)
 }
 
 #[cfg(test)]
@@ -137,10 +144,9 @@ mod tests {
         for same in ["https://s3.example/b/p", "s3:https://s3.example/b/p/", "s3:s3.example/b/p"] {
             assert_eq!(normalized(same).as_deref(), Some("https://s3.example/b/p"));
         }
+        assert_eq!(normalized("https://b.s3.example/").as_deref(), Some("https://b.s3.example"));
         assert_eq!(normalized("/mnt/nas/").as_deref(), Some("/mnt/nas"));
-        for bad in
-            ["", "/", "backups", "s3://bucket/p", "https://s3.example", "https://id:se/cret@s3.example/b"]
-        {
+        for bad in ["", "/", "backups", "s3://bucket/p", "https://s3", "https://id:se/cret@s3.example/b"] {
             assert_eq!(normalized(bad), None, "{bad}");
         }
     }

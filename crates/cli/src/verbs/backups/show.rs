@@ -2,6 +2,7 @@
 
 use client::{
     Client,
+    backups::describe,
     display::{or_dash, size},
     views::Time,
 };
@@ -9,10 +10,7 @@ use model::{Name, Timestamp};
 use proto::v1::{self, get_backups_response::Item};
 use serde::Serialize;
 
-use super::{
-    label,
-    wait::{changed_files, describe},
-};
+use super::{label, wait::changed_files};
 use crate::{
     args::ListOptions,
     exit::Failure,

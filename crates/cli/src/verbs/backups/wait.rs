@@ -1,6 +1,6 @@
 //! Follows backups and restores, which the cluster makes by itself.
 
-use client::{Client, display::size, text::one_line, volumes::POLL_INTERVAL};
+use client::{Client, backups::describe, text::one_line, volumes::POLL_INTERVAL};
 use model::BackupSubject;
 use proto::v1::get_backups_response::{Activity, Item};
 
@@ -70,19 +70,5 @@ pub(super) fn changed_files(item: &Item) -> String {
     match item.changed.is_empty() {
         true => String::new(),
         false => format!(", but another program wrote to {} meanwhile", one_line(&item.changed.join(", "))),
-    }
-}
-
-pub(super) fn describe(activity: &Activity) -> String {
-    match (&activity.failure, activity.progress) {
-        (None, Some(now)) if now.total_bytes > 0 => {
-            format!("{} of {}", size(now.done_bytes), size(now.total_bytes))
-        }
-        (Some(reason), _) if activity.is_pending => {
-            format!("failed, and is tried again: {}", one_line(reason))
-        }
-        (Some(reason), _) => format!("failed: {}", one_line(reason)),
-        (None, Some(_)) => "running".to_owned(),
-        (None, None) => "waiting".to_owned(),
     }
 }
