@@ -36,6 +36,7 @@ mod progress;
 pub use access::{Access, Deletion, Repository};
 pub use error::Error;
 pub use progress::Observer;
+pub use prune::Room;
 pub use save::{Folder, Save};
 pub use snapshot::Snapshot;
 pub use storage::Storage;

@@ -25,6 +25,14 @@ const FILLER: &str = "probe/room";
 /// A storage without room for the largest pack counts as full.
 const MIN_ROOM_BYTES: usize = 17 << 20;
 
+/// The caller's knowledge of the free space in the storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    Enough,
+    /// It is tested with a large object, which a bucket with versions keeps for a while.
+    Doubtful,
+}
+
 impl Repository {
     /// Removes these snapshots if they exist. Their data stays until it is pruned.
     pub fn forget(&self, ids: &[String]) -> Result<(), Error> {
@@ -41,6 +49,7 @@ impl Repository {
         self,
         forget: &[String],
         keep_unused: Duration,
+        room: Room,
         observer: Arc<dyn Observer>,
     ) -> Result<Deletion, Error> {
         self.objects().require_writable()?;
@@ -57,7 +66,9 @@ impl Repository {
             return Ok(Deletion::Refused(refusal));
         }
         let refusal = self.attempt(|repository| {
-            repository.require_room()?;
+            if room == Room::Doubtful {
+                repository.require_room()?;
+            }
             repository.collect_garbage(delay, MAX_REPACK_BYTES)
         })?;
         if refusal.is_some() {

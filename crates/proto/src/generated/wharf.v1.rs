@@ -5807,11 +5807,14 @@ pub mod backup_job {
 pub struct BackupIds {
     #[prost(string, repeated, tag = "1")]
     pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For `prune`: tests whether the destination has room for backups, and otherwise frees space without a delay.
+    #[prost(bool, tag = "2")]
+    pub may_be_full: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct BackupReport {
-    #[prost(oneof = "backup_report::Report", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "backup_report::Report", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub report: ::core::option::Option<backup_report::Report>,
 }
 /// Nested message and enum types in `BackupReport`.
@@ -5866,6 +5869,9 @@ pub mod backup_report {
         Freeze(bool),
         #[prost(string, tag = "7")]
         Error(::prost::alloc::string::String),
+        /// For the leader: the reason why a probe or a pruning could not delete.
+        #[prost(string, tag = "8")]
+        RefusedDeletion(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -114,5 +114,8 @@ fn a_folder_that_is_mounted_read_only_is_not_pruned() {
     let site = with_small_folder();
     let id = site.save();
     site.shell("mount -o remount,ro $REPO");
-    assert!(matches!(site.open().prune(&[id], DAY, quiet()), Ok(Deletion::Refused(_))));
+    assert!(matches!(
+        site.open().prune(&[id], DAY, repository::Room::Doubtful, quiet()),
+        Ok(Deletion::Refused(_))
+    ));
 }

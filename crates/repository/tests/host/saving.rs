@@ -137,7 +137,11 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         });
         let order = site.order();
         site.open().save(&order, killer.clone()).unwrap();
-        return site.open().prune(&order.parents, Duration::ZERO, killer).map(drop).unwrap();
+        return site
+            .open()
+            .prune(&order.parents, Duration::ZERO, repository::Room::Doubtful, killer)
+            .map(drop)
+            .unwrap();
     }
     let site = Site::new();
     site.random_file("constant", "9K");
@@ -260,10 +264,24 @@ fn a_destination_that_refuses_writes_or_lacks_packs_fails_before_the_freeze() {
 #[test]
 fn an_interrupted_backup_does_not_upload_its_packs_again() {
     let site = Site::new();
-    site.shell("mount --mkdir -t tmpfs -o size=35M tmpfs $REPO/data");
+    site.shell("cp -a $REPO ../empty; mount -t tmpfs -o size=35M tmpfs $REPO; cp -aT ../empty $REPO");
     site.random_file("big", "40M");
     settle();
     site.try_save(never_frozen()).unwrap_err();
-    site.shell("mount -o remount,size=42M $REPO/data");
+    site.shell("mount -o remount,size=42M $REPO");
     site.assert_restores(&site.save());
+}
+
+#[test]
+fn changes_that_would_not_fit_fail_before_the_freeze() {
+    let site = Site::on_disk("ext4 -m 0", "64M");
+    site.shell("yes | head -c 44M >db");
+    let database = File::options().write(true).open(site.data().join("db")).unwrap();
+    let round = AtomicU32::new(0);
+    let observer = hook(move |event| {
+        assert!(event != Event::Freeze);
+        let content = round.fetch_add(1, Relaxed).to_le_bytes();
+        (0..44 << 20).step_by(4096).for_each(|offset| database.write_all_at(&content, offset).unwrap());
+    });
+    assert!(matches!(site.try_save(observer), Err(Error::NoRoom(_))));
 }

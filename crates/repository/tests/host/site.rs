@@ -154,7 +154,12 @@ impl Site {
 
     pub fn prune(&self, forget: &[&str], keep: Duration) -> Result<(), Error> {
         self.open()
-            .prune(&Vec::from_iter(forget.iter().map(|id| id.to_string())), keep, quiet())
+            .prune(
+                &Vec::from_iter(forget.iter().map(|id| id.to_string())),
+                keep,
+                repository::Room::Doubtful,
+                quiet(),
+            )
             .map(|deletion| assert_eq!(deletion, Deletion::Allowed))
     }
 

@@ -227,7 +227,10 @@ fn keys_of_minio_that_cannot_delete_or_write_do_all_the_rest() {
     let before = objects();
     let reader = Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
     for user in [&site, &reader] {
-        assert!(matches!(user.open().prune(&[], DAY, quiet()), Ok(Deletion::Refused(_))));
+        assert!(matches!(
+            user.open().prune(&[], DAY, repository::Room::Doubtful, quiet()),
+            Ok(Deletion::Refused(_))
+        ));
         assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
         assert_eq!(user.access.unlock(PASSWORD).unwrap(), site.key);
         assert_eq!(user.check(), "");
@@ -257,7 +260,7 @@ fn pruning_of_a_full_garage_can_stop_at_any_request() {
         let mut faults = vec![full; proxy.requests() + requests];
         faults.extend([Fault::Status(300); 1000]);
         proxy.inject(&faults);
-        let error = repository.prune(&old, DAY, quiet()).unwrap_err();
+        let error = repository.prune(&old, DAY, repository::Room::Doubtful, quiet()).unwrap_err();
         proxy.inject(&[]);
         site.assert_restores(&id);
         if error.to_string().contains("QuotaExceeded") {

@@ -25,7 +25,7 @@ use crate::{
     agents::relay::Relay,
     clock,
     grpc_errors::{invalid, refuse},
-    leader::backups::Remote,
+    leader::backups::{Remote, refused_deletion},
 };
 
 const MAX_STORAGE_BYTES: usize = 1 << 20;
@@ -69,8 +69,12 @@ impl Control {
         Ok(Default::default())
     }
 
-    /// Tests the destination from all nodes that can use it, and returns them.
-    async fn probe(&self, view: &View, destination: &BackupDestination) -> Result<Vec<NodeId>, Status> {
+    /// Tests the destination from all nodes that can use it, and returns them with a warning.
+    async fn probe(
+        &self,
+        view: &View,
+        destination: &BackupDestination,
+    ) -> Result<(Vec<NodeId>, Option<String>), Status> {
         let nodes = Planner::workers(reported(view));
         let remotes = nodes.iter().map(|node| Remote {
             relays: &self.relays,
@@ -82,7 +86,7 @@ impl Control {
         let failures: Vec<&str> =
             results.iter().filter_map(|it| Some(it.as_ref().err()?.message())).collect();
         match failures.is_empty() {
-            true => Ok(nodes),
+            true => Ok((nodes, results.iter().flatten().flatten().find_map(refused_deletion))),
             false => Err(Status::failed_precondition(format!(
                 "all nodes must reach the same destination: {}",
                 first_few(failures, 3)
@@ -109,7 +113,10 @@ impl Control {
             )),
         };
         remote
-            .run(Work::Forget(v1::BackupIds { ids: named.iter().map(find).collect::<Result<_, _>>()? }))
+            .run(Work::Forget(v1::BackupIds {
+                may_be_full: false,
+                ids: named.iter().map(find).collect::<Result<_, _>>()?,
+            }))
             .await
             .map(drop)
     }

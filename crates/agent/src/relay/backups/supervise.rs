@@ -80,9 +80,11 @@ impl Job {
                 Report::Skipped(_) if frozen.is_some() => delayed.push(report),
                 Report::Files(list) => write_list(&list, &self.output)?,
                 Report::Error(message) => return Err(StreamError::Failed(message)),
-                Report::Progress(_) | Report::MasterKey(_) | Report::Snapshot(_) | Report::Skipped(_) => {
-                    self.report(report)?
-                }
+                Report::Progress(_)
+                | Report::MasterKey(_)
+                | Report::RefusedDeletion(_)
+                | Report::Snapshot(_)
+                | Report::Skipped(_) => self.report(report)?,
             }
         }
     }

@@ -19,7 +19,7 @@ use proto::v1::{
     backup_job::{Folder, Work},
     backup_report::{Progress, Report, Skipped, Snapshot},
 };
-use repository::{Access, Observer, Repository, Storage};
+use repository::{Access, Deletion, Observer, Repository, Room, Storage};
 
 use crate::relay::volumes::file_list;
 
@@ -75,9 +75,8 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             }
             unlocked => unlocked?,
         }))?,
-        Work::Probe(_) => {
-            open().and_then(|_| if is_read_only { Ok(()) } else { access.probe().map(drop) })?
-        }
+        Work::Probe(_) if is_read_only => drop(open()?),
+        Work::Probe(_) => agent.report_deletion(open().and_then(|_| access.probe())?)?,
         Work::List(_) => open()?.snapshots()?.into_iter().try_for_each(|it| agent.report(snapshot(it)))?,
         Work::Save(v1::backup_job::Save { folders, parents, tags, begun_unix_ms }) => {
             let folder = |it: Folder| repository::Folder {
@@ -109,7 +108,10 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             )?)))?;
         }
         Work::Forget(all) => open()?.forget(&all.ids)?,
-        Work::Prune(all) => open()?.prune(&all.ids, KEEP_UNUSED, agent.clone()).map(drop)?,
+        Work::Prune(all) => {
+            let room = if all.may_be_full { Room::Doubtful } else { Room::Enough };
+            agent.report_deletion(open()?.prune(&all.ids, KEEP_UNUSED, room, agent.clone())?)?;
+        }
         Work::Check(part) => {
             let damage = open()?.check(part % CHECKED_PARTS, CHECKED_PARTS, agent.clone())?;
             if !damage.is_empty() {
@@ -164,6 +166,13 @@ impl Agent {
         }
         *last = Instant::now();
         send(socket, &v1::BackupReport { report: Some(report) })
+    }
+
+    fn report_deletion(&self, deletion: Deletion) -> io::Result<()> {
+        match deletion {
+            Deletion::Allowed => Ok(()),
+            Deletion::Refused(reason) => self.report(Report::RefusedDeletion(reason.to_string())),
+        }
     }
 
     fn ask(&self, report: Report) -> Result<(), String> {

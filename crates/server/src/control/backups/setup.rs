@@ -52,7 +52,8 @@ impl Control {
         if view.state.level() >= FeatureLevel::RECOVERY {
             destination.earlier_location = left.or_else(|| before?.earlier_location.clone());
         }
-        let tested = self.probe(view, &destination).await?;
+        let (tested, warning) = self.probe(view, &destination).await?;
+        answer.notes.extend(warning);
         for node in view.state.nodes() {
             let names = if tested.contains(&node.info.id) {
                 &mut answer.tested_nodes

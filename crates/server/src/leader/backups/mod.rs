@@ -16,7 +16,7 @@ use proto::v1::backup_report::Progress;
 use store::ReportedCopies;
 use tokio::time::sleep;
 
-pub(crate) use self::remote::Remote;
+pub(crate) use self::remote::{Remote, refused_deletion};
 use super::Leader;
 use crate::{clock, tasks::Subtasks};
 

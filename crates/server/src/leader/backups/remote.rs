@@ -112,3 +112,9 @@ pub(super) fn backup_in(report: &Report) -> Option<StoredBackup> {
         ..backups::tags::read(paths, tags)?
     })
 }
+
+/// Returns a sentence if a report says that the destination deletes nothing.
+pub(crate) fn refused_deletion(report: &Report) -> Option<String> {
+    let Report::RefusedDeletion(reason) = report else { return None };
+    Some(format!("old backups stay, because the destination refuses deletions: {reason:.2000}"))
+}

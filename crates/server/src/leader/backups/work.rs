@@ -20,7 +20,10 @@ use tokio::time::timeout;
 use tonic::Status;
 use trust::seal::{KeyFile, Lock};
 
-use super::{Leader, Remote, remote::backup_in};
+use super::{
+    Leader, Remote,
+    remote::{backup_in, refused_deletion},
+};
 use crate::{clock, codec::WireCodec, grpc_errors::internal, tasks::blocking};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -35,6 +38,11 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
     let remote = Remote { relays: &leader.relays, cluster: leader.backups.cluster, node, destination };
     let show = |now| leader.backups.progress.lock().extend(task.subjects.iter().map(|it| (it.clone(), now)));
     show(Default::default());
+    let is_requested = task
+        .subjects
+        .iter()
+        .filter_map(|subject| backups.record(subject))
+        .any(|record| record.requested.is_some());
     let work = match &task.work {
         Work::Save(backup) => {
             remote.owned_catalog().await?;
@@ -72,6 +80,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             check_sole_writer(&catalog, remote.cluster, destination)?;
             let (own, foreign) = catalog.divide(remote.cluster, &destination.lineage);
             job::Work::Prune(v1::BackupIds {
+                may_be_full: is_requested || backups.records().any(|(_, record)| record.failure.is_some()),
                 ids: backups::expired(&leader.event_loop.view().await?.state, &own, &foreign),
             })
         }
@@ -87,7 +96,12 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             let _ = relay.send(frame).await;
         }
     }
-    Ok(results(task, &Remote::follow(relay, show).await?))
+    let reports = Remote::follow(relay, show).await?;
+    // Credentials that cannot delete are no problem, unless a user asks for a deletion.
+    match reports.iter().find_map(refused_deletion).filter(|_| is_requested) {
+        Some(refusal) => Err(Status::failed_precondition(refusal)),
+        None => Ok(results(task, &reports)),
+    }
 }
 
 /// Fails if the destination lacks the last backup of any subject. Such a subject counts as failed, and is stored again.
