@@ -1,8 +1,8 @@
 //! Finds damage, and keeps it from spreading to later backups.
 //!
-//! The name of an object is the hash of its content, and rustic has decrypted each blob once before it stored it. So a
-//! comparison of the hash finds all damage by the storage. rustic's own check does not export its findings as types, and
-//! reports the harmless traces of concurrent and killed processes as errors.
+//! The name of an object is the hash of its content. So a comparison of the hash finds all damage by the storage.
+//! rustic's own check does not export its findings as types, and reports the harmless traces of concurrent and killed
+//! processes as errors.
 //!
 //! A damaged object moves to the folder `damaged`, and its blobs leave the index. The next backups upload them again if
 //! the files still exist, which also repairs earlier snapshots. Restores still use the intact blobs in that folder.
@@ -81,6 +81,12 @@ impl Repository {
                 .extend(refusal.map(|refusal| format!("later backups can have the same damage: {refusal}")));
         }
         Ok(findings)
+    }
+
+    /// Moves a pack to the quarantine if it is damaged, so that each later check reports the backups that need it.
+    pub(crate) fn set_aside(&self, pack: Id) -> Result<(), Error> {
+        let Some(size) = self.objects().list(FileType::Pack)?.remove(&pack) else { return Ok(()) };
+        self.verify(FileType::Pack, pack, size, &mut None).map(drop)
     }
 
     /// Returns `false` for a damaged object, and moves it to the quarantine until the storage refuses that. Pruning

@@ -16,7 +16,6 @@ use rustic_core::{DataId, FileType, Id, TreeId};
 use volumes::{Content, Copying, Entry, LocalVolume, Piece, Source, Wanted, Writers, read_block};
 
 use crate::access::{CHUNK_BYTES, Repository};
-use crate::backend::Backend;
 use crate::error::Error;
 use crate::index::Indexed;
 use crate::node::to_entry;
@@ -74,7 +73,7 @@ impl Repository {
             self.read_trees(snapshot, |index, root| list(index, root, path, only))?;
         self.objects().progress.expect(entries.iter().map(|entry| entry.version.size).sum());
         let target = LocalVolume::open(target)?;
-        Ok(Stored { backend: &self.backend, index, entries: Mutex::new(entries), contents, target })
+        Ok(Stored { repository: self, index, entries: Mutex::new(entries), contents, target })
     }
 
     /// Describes the entries directly in the folder `only` below `path`, or the file `only`.
@@ -162,7 +161,7 @@ fn list(index: &Indexed, root: TreeId, folder: &str, only: &Path) -> Result<(Vec
 
 /// A folder of a snapshot, as the source of one pass.
 struct Stored<'a> {
-    backend: &'a Backend,
+    repository: &'a Repository,
     index: Indexed,
     entries: Mutex<Vec<Entry>>,
     contents: Contents,
@@ -216,8 +215,10 @@ impl Stored<'_> {
         let data =
             self.index.cat_blob(BlobType::Data, &blob.id.to_hex()).ok().filter(|data| hash(data) == *blob.id);
         let path = String::from_utf8_lossy(&wanted.path);
-        let data =
-            data.ok_or_else(|| Error::Data(format!("{path:?} is damaged in the pack {}", blob.pack)))?;
+        let Some(data) = data else {
+            self.repository.set_aside(blob.pack)?;
+            return Err(Error::Data(format!("{path:?} is damaged in the pack {}", blob.pack)));
+        };
         let Range { start, end } = blob.in_file;
         let (mut offset, end) = (start.max(wanted.offset), end.min(wanted.offset + wanted.length));
         let pages =
@@ -265,12 +266,12 @@ impl Source for Stored<'_> {
         receive(holes)?;
         for blobs in needed.chunk_by(are_close) {
             let range = blobs[0].in_pack.start..blobs[blobs.len() - 1].in_pack.end;
-            self.backend.prefetch(blobs[0].pack, range).map_err(volumes::Error::source)?;
+            self.repository.backend.prefetch(blobs[0].pack, range).map_err(volumes::Error::source)?;
             for blob in blobs {
                 receive(self.pieces(blob, &wanted[blob.wanted]).map_err(volumes::Error::source)?)?;
             }
         }
-        self.backend.objects.progress.advance(wanted.iter().map(|range| range.length).sum());
+        self.repository.objects().progress.advance(wanted.iter().map(|range| range.length).sum());
         Ok(())
     }
 }
