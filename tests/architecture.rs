@@ -27,7 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "manager",
         &[
-            "backups",
+            "data_planner",
             "backoff",
             "trust",
             "manifest",
@@ -44,8 +44,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("trust", &["model", "durable_file"]),
     ("oidc", &["model"]),
     ("certificates", &["error_chain", "backoff", "model", "store", "trust"]),
-    ("backups", &["backoff", "model", "reference", "store", "scheduler"]),
-    ("problems", &["backups", "model", "store", "manager", "trust", "certificates"]),
+    ("data_planner", &["backoff", "model", "reference", "store", "scheduler"]),
+    ("problems", &["data_planner", "model", "store", "manager", "trust", "certificates"]),
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),
     ("version", &[]),
@@ -92,7 +92,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "server",
         &[
             "version",
-            "backups",
+            "data_planner",
             "backoff",
             "error_chain",
             "reference",
@@ -159,7 +159,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
-            "backups",
+            "problems",
+            "data_planner",
             "error_chain",
             "model",
             "manifest",
@@ -192,7 +193,7 @@ const PURE: &[&str] = &[
     "certificates/src",
     "problems/src",
     "notifications/src",
-    "backups/src",
+    "data_planner/src",
     "agent_core/src",
     "names/src/core",
     "proxy/src/core",

@@ -12,9 +12,9 @@ mod transfers;
 use model::{CopyId, NodeId, Timestamp, VolumeCopy, VolumeInventory, VolumeReport};
 use store::{Command, ReportedCopies, VolumeChange};
 
-pub(crate) use backups::{holds_attempts, volume_orders};
 pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
+pub(crate) use data_planner::{holds_attempts, volume_orders};
 pub(crate) use locating::{Located, add_image_volumes};
 pub(crate) use requests::plan_transfer;
 
@@ -60,7 +60,7 @@ impl<C: Codec> Manager<C> {
             return;
         }
         self.adopt_written(now);
-        for change in backups::removals(self.proposed_copies(), now) {
+        for change in data_planner::removals(self.proposed_copies(), now) {
             self.change_volumes(now, change);
         }
         let state = self.proposed_state();

@@ -1,6 +1,6 @@
 //! The problems of backups that fail or are overdue, and of services that a restored state knows only in older versions.
 
-use backups::{Now, is_overdue};
+use data_planner::{Now, is_overdue};
 use manager::View;
 use model::{BackupSubject, Problem, ProblemKind, Severity, Subject, schedule::utc};
 

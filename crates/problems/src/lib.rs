@@ -70,7 +70,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
     requests::add(view, &mut all, now);
     // These explain no failed requests.
     all.extend(
-        backups::problems(view, ::backups::Now { cluster: now, wall })
+        backups::problems(view, data_planner::Now { cluster: now, wall })
             .into_iter()
             .chain(backups::outdated_services(view))
             .chain(backups::lost_scripts(view)),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backups::paused_writer;
+use data_planner::paused_writer;
 use model::{
     CopyId, Desired, FeatureLevel, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, VolumeCopy, VolumeKey,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use backups::next_change;
+use data_planner::next_change;
 use model::{
     Millis, NodeId, Replica, Scheduling, Timestamp, Transfer, TransferPhase, TransferPurpose, VolumeKey,
 };

@@ -4,7 +4,7 @@ mod restore;
 mod setup;
 mod status;
 
-use backups::{Choice, Planner};
+use data_planner::{Choice, Planner};
 use futures_util::future::join_all;
 use manager::{Request, View};
 use model::{

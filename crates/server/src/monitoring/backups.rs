@@ -15,7 +15,7 @@ pub(super) fn describe(page: &mut Page, view: &View) {
     let labels = |subject: &BackupSubject| -> Labels { vec![("subject", subject.label())] };
     let has_failed = |it: &BackupSubject| {
         state.backups().record(it).is_some_and(|it| it.failure.is_some())
-            || backups::is_overdue(state, it, now)
+            || data_planner::is_overdue(state, it, now)
     };
     page.gauges(
         "wharf_backup_last_success_timestamp_seconds",

@@ -1,6 +1,6 @@
 //! Off-site backups: the loop of the leader with the real planner, a destination, and the recovery of a lost host.
 
-use backups::{Choice, Now, Planner, Task, Work};
+use data_planner::{Choice, Now, Planner, Task, Work};
 use manager::{Request, View};
 use model::{
     BackupSubject, ClusterId, IdSource, Millis, NodeId, RestoreCause, StoredBackup, Timestamp, VolumeKey,
@@ -125,7 +125,7 @@ impl World {
 
     fn prune(&mut self, view: &View) {
         let Offsite { saved, stored, .. } = &mut self.volumes.offsite;
-        let expired = backups::expired(&view.state, stored, &[]);
+        let expired = data_planner::expired(&view.state, stored, &[]);
         stored.retain(|it| !expired.contains(&it.id));
         let mut last = saved.iter().filter_map(|one| saved.iter().rfind(|it| it.volume == one.volume));
         if let Some(lost) = last.find(|it| expired.contains(&it.backup)) {
@@ -147,7 +147,7 @@ impl World {
         let destination = lost.backups().destination()?.clone();
         let all = &self.volumes.offsite.stored;
         let recovery = Choice { all, id: "", not_after: None }.for_cluster(lost);
-        let records = recovery.records(&state, all, &mut IdSource::new(self.cx.now.0));
+        let records = recovery.records(lost, all, &mut IdSource::new(self.cx.now.0));
         Some(lost.clone().import_parts(&name("dashboard"), destination, records))
     }
 

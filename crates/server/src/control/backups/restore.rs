@@ -2,7 +2,7 @@
 
 mod cluster;
 
-use backups::{Choice, Recovery};
+use data_planner::{Choice, Recovery};
 use manager::{MemberRequest, Request, View};
 use model::{
     BackupSubject, IdSource, Member, MemberPart, Millis, Node, RestoreCause, StoredBackup, Timestamp,

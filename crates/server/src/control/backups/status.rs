@@ -97,7 +97,7 @@ impl Control {
         Item {
             subject: subject.to_string(),
             last_at_unix_ms: last_at.map(|at| at.0),
-            next_at_unix_ms: backups::due_at(state, subject, now)
+            next_at_unix_ms: data_planner::due_at(state, subject, now)
                 .filter(|_| is_due)
                 .map(|at| at.max(now.wall).0),
             is_excluded,

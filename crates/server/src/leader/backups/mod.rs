@@ -1,4 +1,4 @@
-//! Runs the tasks that [`backups::Planner`] chooses, and records their results.
+//! Runs the tasks that [`data_planner::Planner`] chooses, and records their results.
 //!
 //! Servers never talk to the destination, because their sandbox allows no writes to a mounted folder. `remote` lets an
 //! agent do that, and `work` has the steps of each kind of task. A task ends on its node when its stream is dropped.
@@ -8,7 +8,7 @@ mod work;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use backups::{Now, Planner, Task};
+use data_planner::{Now, Planner, Task};
 use manager::{Request, View};
 use model::{BackupSubject, ClusterId};
 use parking_lot::Mutex;

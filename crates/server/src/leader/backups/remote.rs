@@ -1,6 +1,6 @@
 //! The destination of backups, as one node reaches it for the leader.
 
-use backups::Catalog;
+use data_planner::Catalog;
 use model::{BackupDestination, BackupSubject, ClusterId, NodeId, SecretText, StoredBackup, Timestamp};
 use proto::v1::{
     self,
@@ -109,7 +109,7 @@ pub(super) fn backup_in(report: &Report) -> Option<StoredBackup> {
         id: id.clone(),
         at: Timestamp(*at_unix_ms),
         bytes: *bytes,
-        ..backups::tags::read(paths, tags)?
+        ..data_planner::tags::read(paths, tags)?
     })
 }
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use backups::{Catalog, Task, Work};
 use bytes::Bytes;
+use data_planner::{Catalog, Task, Work};
 use manager::Codec;
 use model::{
     BackupDestination, BackupSubject, ClusterId, NodeId, Phase, ReplicaId, RestoreCause, StoredBackup,
@@ -62,7 +62,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
                     .filter(|_| restore.cause == RestoreCause::InPlace)
                     .map(|id| id.0),
                 names: match subject {
-                    BackupSubject::Image(image) => backups::lost_names(cluster, image),
+                    BackupSubject::Image(image) => data_planner::lost_names(cluster, image),
                     _ => Vec::new(),
                 },
                 ..Folder::default()
@@ -81,7 +81,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             let (own, foreign) = catalog.divide(remote.cluster, &destination.lineage);
             job::Work::Prune(v1::BackupIds {
                 may_be_full: is_requested || backups.records().any(|(_, record)| record.failure.is_some()),
-                ids: backups::expired(&leader.event_loop.view().await?.state, &own, &foreign),
+                ids: data_planner::expired(&leader.event_loop.view().await?.state, &own, &foreign),
             })
         }
     };
@@ -133,7 +133,7 @@ fn save(task: &Task, backup: &StoredBackup) -> job::Save {
     let mut parents: Vec<String> = task.subjects.iter().filter_map(last).collect();
     parents.dedup();
     let folders = task.subjects.iter().map(folder).collect();
-    job::Save { folders, parents, tags: backups::tags::write(backup), begun_unix_ms: clock::wall().0 }
+    job::Save { folders, parents, tags: data_planner::tags::write(backup), begun_unix_ms: clock::wall().0 }
 }
 
 fn results(task: &Task, reports: &[Report]) -> Vec<BackupChange> {

@@ -1,6 +1,6 @@
 //! Plans the recovery of a lost cluster, which needs nothing but reads from the destination.
 
-use backups::Catalog;
+use data_planner::Catalog;
 use manager::{Codec, RequestError, StateTooNew, View};
 use model::{BackupDestination, BackupSubject, ClusterId, IdSource, Name, listing::first_few, schedule::utc};
 use proto::v1::{self, restore_backups_request::Cluster, restore_backups_response::Item};
