@@ -210,6 +210,7 @@ impl Planner {
         let mut backup = StoredBackup { keep, ..self.new_backup(state, subjects, now) };
         backup.details.is_of_preview = state.preview(&key.namespace).is_some();
         backup.details.data_time = volumes.iter().map(|volume| state.data_time(volume, now.cluster)).min();
+        backup.details.planned_at = (backup.details.data_time == Some(now.cluster)).then_some(now.wall);
         self.add(state, backup.subjects.keys().cloned().collect(), node, Work::Save(backup), now);
     }
 

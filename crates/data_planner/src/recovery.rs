@@ -140,12 +140,15 @@ impl Recovery<'_> {
                 (BackupSubject::State, _) => {
                     BackupRecord { requested: Some(Version::default()), ..continued }
                 }
-                (_, None) => BackupRecord { was_lost: subject.volume().is_some(), ..BackupRecord::default() },
+                (BackupSubject::Volume(key), None) if lost.is_backed_up(key) => {
+                    BackupRecord { was_lost: true, ..BackupRecord::default() }
+                }
+                (_, None) => return None,
                 (_, restore) => BackupRecord { restore, ..continued },
             };
-            (subject.clone(), record)
+            Some((subject.clone(), record))
         };
-        self.0.keys().chain([&BackupSubject::State]).map(record).collect()
+        self.0.keys().chain([&BackupSubject::State]).filter_map(record).collect()
     }
 
     /// Iterates over the folders of hosts that become volumes although services mount a path above or below them.
@@ -233,8 +236,9 @@ fn unfinished<'s>(state: &'s State, subject: &BackupSubject) -> Option<&'s Pendi
 /// Returns the time up to which a backup has the work of the scripts around its target. The data of another volume has
 /// none of it.
 fn data_time(target: &BackupSubject, backup: &StoredBackup) -> Timestamp {
+    let until_freeze = backup.at.since(backup.details.planned_at.unwrap_or(backup.at));
     match backup.subjects.contains_key(target) {
-        true => backup.details.data_time.unwrap_or(backup.at),
+        true => backup.details.data_time.map_or(backup.at, |time| time + until_freeze),
         false => Timestamp(0),
     }
 }

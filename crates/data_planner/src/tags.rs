@@ -15,11 +15,12 @@ pub fn write(backup: &StoredBackup) -> Vec<String> {
 }
 
 fn of_details(details: &BackupDetails) -> Vec<String> {
-    let BackupDetails { cluster, lineage, data_time, is_of_preview, changed } = details;
+    let BackupDetails { cluster, lineage, data_time, planned_at, is_of_preview, changed } = details;
     let mut tags = Vec::from_iter(cluster.map(|cluster| format!("cluster={cluster}")));
     tags.extend((lineage.since > 0).then(|| format!("owner-since={}", lineage.since)));
     tags.extend(lineage.ancestors.iter().map(|(cluster, last)| format!("ancestor={cluster}/{last}")));
     tags.extend(data_time.map(|time| format!("data-time={}", time.0)));
+    tags.extend(planned_at.map(|time| format!("planned={}", time.0)));
     tags.extend(is_of_preview.then(|| "preview=true".to_owned()));
     tags.extend(changed.iter().map(|path| format!("changed={path}")));
     tags
@@ -44,6 +45,7 @@ pub fn read(paths: &[String], tags: &[String]) -> Option<StoredBackup> {
             ancestors: all("ancestor").into_iter().filter_map(ancestor).collect(),
         },
         data_time: number("data-time").map(Timestamp),
+        planned_at: number("planned").map(Timestamp),
         is_of_preview: all("preview") == ["true"],
         changed: all("changed").into_iter().map(str::to_owned).collect(),
     };
@@ -76,6 +78,7 @@ mod tests {
                 cluster: Some(model::ClusterId(origin)),
                 lineage: Lineage { since: sequence, ancestors: [(model::ClusterId(sequence), origin)].into() },
                 data_time: Some(Timestamp(origin)),
+                planned_at: Some(Timestamp(sequence)),
                 is_of_preview: origin % 2 == 0,
                 changed: vec![other.clone()],
             };

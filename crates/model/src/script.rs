@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Generation, RestartWhen, Revision, RevisionNumber, Service, Slot};
+use crate::{Generation, RestartWhen, Revision, RevisionNumber, Service, Slot, Timestamp};
 
 /// The slots whose scripts have run for one deploy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub struct ScriptRuns {
     pub generation: Generation,
     pub revision: RevisionNumber,
     pub slots: BTreeMap<Slot, ScriptState>,
+    /// The time of the last success. `None` below [`crate::FeatureLevel::RECOVERY`].
+    pub succeeded_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -275,9 +275,16 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn set_spent(&mut self, slots: BTreeMap<Slot, ScriptState>) {
         if slots != self.spent {
+            let has_new_success = slots.iter().any(|(slot, script)| {
+                *script == ScriptState::Succeeded && self.spent.get(slot) != Some(script)
+            });
+            let succeeded_at = match has_new_success && self.state.level() >= model::FeatureLevel::RECOVERY {
+                true => Some(self.now),
+                false => self.service.scripts.as_ref().and_then(|runs| runs.succeeded_at),
+            };
             self.spent.clone_from(&slots);
             let (generation, revision) = (self.service.generation, self.target);
-            self.steps.push(Step::Scripts(ScriptRuns { generation, revision, slots }));
+            self.steps.push(Step::Scripts(ScriptRuns { generation, revision, slots, succeeded_at }));
         }
     }
 

@@ -54,6 +54,7 @@ table::conversions! {
         cluster: optional_newtype(ClusterId),
         lineage: unless_default,
         data_time as data_time_unix_ms: optional_newtype(Timestamp),
+        planned_at as planned_at_unix_ms: optional_newtype(Timestamp),
         is_of_preview: same,
         changed: same,
     }

@@ -73,6 +73,7 @@ table::conversions! {
     }
 
     ScriptRuns as v1::ScriptRuns {
+        succeeded_at as succeeded_at_unix_ms: optional_newtype(Timestamp),
         generation: newtype(Generation),
         revision: newtype(RevisionNumber),
         slots: with(

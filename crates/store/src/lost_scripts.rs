@@ -5,10 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{
-    CopyId, FeatureLevel, RolloutPhase, RunCause, ScriptState, Service, ServiceKey, Timestamp, Volume,
-    VolumeKey,
-};
+use model::{CopyId, FeatureLevel, RunCause, ScriptState, Service, ServiceKey, Timestamp, Volume, VolumeKey};
 
 use crate::State;
 
@@ -106,6 +103,7 @@ fn script_success(service: &Service) -> Option<Timestamp> {
     if service.spec.begins_with_run() {
         return Some(service.runs.last_success()?.end.as_ref()?.at);
     }
-    let RolloutPhase::Completed { at } = service.rollout.phase else { return None };
+    // Earlier versions have not recorded the time. The last progress of the rollout is not before it.
+    let at = service.scripts.as_ref()?.succeeded_at.unwrap_or(service.rollout.progressed_at);
     service.spent_slots().values().any(|script| *script == ScriptState::Succeeded).then_some(at)
 }

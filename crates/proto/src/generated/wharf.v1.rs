@@ -2835,6 +2835,8 @@ pub struct ScriptRuns {
     /// Whether the script of each slot has succeeded.
     #[prost(btree_map = "uint32, bool", tag = "3")]
     pub slots: ::prost::alloc::collections::BTreeMap<u32, bool>,
+    #[prost(uint64, optional, tag = "4")]
+    pub succeeded_at_unix_ms: ::core::option::Option<u64>,
 }
 /// The results of a node's own tests and measurements.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5483,6 +5485,8 @@ pub struct BackupDetails {
     pub is_of_preview: bool,
     #[prost(string, repeated, tag = "5")]
     pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "6")]
+    pub planned_at_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredBackup {

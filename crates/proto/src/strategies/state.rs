@@ -83,7 +83,12 @@ pub(super) fn instruction() -> impl Strategy<Value = model::Instruction> {
 pub(super) fn scripts() -> impl Strategy<Value = ScriptRuns> {
     let state = prop_oneof![Just(ScriptState::Started), Just(ScriptState::Succeeded)];
     (any::<u64>(), number(), proptest::collection::btree_map(slot(), state, 0..3)).prop_map(
-        |(generation, revision, slots)| ScriptRuns { generation: Generation(generation), revision, slots },
+        |(generation, revision, slots)| ScriptRuns {
+            generation: Generation(generation),
+            revision,
+            slots,
+            succeeded_at: generation.checked_sub(1).map(model::Timestamp),
+        },
     )
 }
 

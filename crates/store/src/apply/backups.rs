@@ -111,10 +111,12 @@ impl State {
             changes.merge(self.drop_transfers_of(&key, "its node was lost", at));
             let subject = BackupSubject::Volume(key.clone());
             if !restores.contains_key(&subject) {
+                // Users exclude caches, which need no script.
+                let was_included = self.is_backed_up(&key);
                 // Earlier copies on other nodes become unknown ones, which a user can adopt.
                 self.volumes.all.remove(&key);
                 self.backups.records.remove(&subject);
-                if self.level >= FeatureLevel::RECOVERY {
+                if was_included && self.level >= FeatureLevel::RECOVERY {
                     self.backups.record_mut(subject).was_lost = true;
                 }
             }
