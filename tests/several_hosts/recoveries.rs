@@ -138,7 +138,7 @@ fn a_restore_in_place_gives_up_the_data_only_for_an_intact_backup() {
         .ok("echo damage | dd conv=notrunc bs=1 seek=1000000 of=$(ls -S $TMPDIR/backups/data/*/* | head -1)");
     project.says("wharf scale db 0 --wait; wharf backup restore data --in-place", 1, &["damaged"]);
     project.wait_for("wharf status", "the check of the backups has failed");
-    project.ok("wharf backup cancel data; wharf scale db 1 --wait");
+    project.ok("wharf scale db 1 --wait");
     assert_eq!(project.ok(READ), "v1 later\n");
 
     project.ok("cp -a $TMPDIR/intact/. $TMPDIR/backups; wharf scale db 0 --wait");

@@ -57,7 +57,8 @@ impl Task {
     pub fn is_wanted(&self, state: &State) -> bool {
         let is_current = |subject| match &self.work {
             Work::Restore(restores) => {
-                state.backups().restore(subject).map(|it| it.id) == restores.get(subject).map(|it| it.id)
+                let order = |restore: &PendingRestore| (restore.id, restore.cause, restore.node);
+                state.backups().restore(subject).map(order) == restores.get(subject).map(order)
             }
             Work::Save(_) | Work::Check | Work::Prune => {
                 copy_in(state, subject) == self.copy_of(subject) && state.backups().restore(subject).is_none()
@@ -104,7 +105,11 @@ impl Planner {
                 .failure
                 .as_ref()
                 .map(|failure| retry_at(failure, Backoff::from_secs(5, 60), now.wall));
-            if retry.is_none_or(|at| at <= now.wall) && !self.runs(subject) {
+            // The pruning of a full destination moves data without a delay.
+            if retry.is_none_or(|at| at <= now.wall)
+                && !self.runs(subject)
+                && !self.runs(&BackupSubject::Prune)
+            {
                 self.begin_restore(cluster, subject, now);
             }
         }

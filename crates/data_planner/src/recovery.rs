@@ -107,7 +107,7 @@ impl Recovery<'_> {
             let data_time = Some(data_time(subject, backup)).filter(|_| is_stored);
             let cause = if Recovery::is_essential(state, subject) { cause } else { RestoreCause::Request };
             let id = unfinished(state, subject)
-                .filter(|last| last.backup == backup.id && last.source == *source)
+                .filter(|last| last.backup == backup.id && last.source == *source && last.node == node)
                 .map(|last| last.id);
             let restore = PendingRestore {
                 id: id.unwrap_or_else(|| ids.next_u64()),

@@ -325,13 +325,13 @@ pub enum RestoreCause {
     LostHost,
     /// Like `LostHost`, and the whole namespace waits until it succeeds or is cancelled.
     LostCluster,
-    /// Like `LostHost`, and the node gives up the present data first.
+    /// Like `Request`, but replicas wait, and the node gives up the present data first.
     InPlace,
 }
 
 impl PendingRestore {
     pub fn is_active(&self) -> bool {
-        self.failure.is_none() || self.cause != RestoreCause::Request
+        self.failure.is_none() || matches!(self.cause, RestoreCause::LostHost | RestoreCause::LostCluster)
     }
 
     /// Returns the copy that a node writes. Each attempt on that node continues the last one.

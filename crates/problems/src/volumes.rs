@@ -59,6 +59,12 @@ fn missing_data(view: &View, volume: &Volume) -> Option<String> {
         }
         return Some(format!("its node was removed from the cluster; {}", Volume::recovery_advice(key)));
     };
+    if (ReportedCopies { state: &view.state, observed: &view.observed }).is_given_up(key) {
+        return Some(format!(
+            "its data was given up for a restore in place; if `wharf backup status` shows that this has failed, \
+             repeat `wharf backup restore {key} --in-place`"
+        ));
+    }
     let copies = view.observed.inventory(current.node)?.copies.get(key)?;
     let problem = copies.iter().find(|held| held.id == current.id)?.problem.as_ref()?;
     Some(format!("node {} cannot use its data: {problem}", node.info.name))

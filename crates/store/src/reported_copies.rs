@@ -130,6 +130,15 @@ impl<'a> ReportedCopies<'a> {
         if let [only] = &deleted[..] { Some(only.copy.id) } else { None }
     }
 
+    /// Whether the node of a volume has deleted its data for a restore in place, which has not succeeded.
+    pub fn is_given_up(self, volume: &VolumeKey) -> bool {
+        let has_restore = self.state.backups.of_volume(volume).is_some_and(|record| record.restore.is_some());
+        has_restore
+            && self
+                .held(volume)
+                .any(|(copy, held)| held.is_partial && self.state.role_of(volume, copy) == CopyRole::Current)
+    }
+
     /// Whether a replica has a copy that a newer one has replaced.
     pub fn is_outdated(self, replica: &Replica) -> bool {
         self.state.has_other_copy(replica, |volume| self.newer(volume))

@@ -43,7 +43,9 @@ pub(crate) struct Replaced<'a> {
 
 impl Replaced<'_> {
     pub(crate) fn give_up(self) -> Result<(), Error> {
-        self.host.volumes.give_up(&self.name)
+        self.host.volumes.give_up(&self.name)?;
+        self.host.provisional.reporter.notify_one();
+        Ok(())
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use model::{BackupSubject, FeatureLevel, Name, Node, NodeId, RestoreCause, VolumeKey};
+use model::{
+    BackupSubject, CopyRole, FeatureLevel, Name, Node, NodeId, PendingRestore, RestoreCause, VolumeCopy,
+    VolumeKey,
+};
 use store::{BackupChange, Rejected, ReportedCopies, State, sole_copies};
 
 use crate::{RequestError, VolumeError};
@@ -32,10 +35,17 @@ pub(super) fn check_backup_change(
     match change {
         BackupChange::Restore { lost: Some(node), .. } => check_lost(copies, *node),
         BackupChange::Restore { restores, lost: None } => {
-            let in_place = restores.iter().filter(|(_, restore)| restore.cause == RestoreCause::InPlace);
-            in_place
-                .filter_map(|(subject, _)| subject.volume())
-                .try_for_each(|key| check_in_place(copies, key))
+            let mut volumes =
+                restores.iter().filter_map(|(subject, restore)| Some((subject.volume()?, restore)));
+            volumes.try_for_each(|(key, restore)| check_order(copies, key, restore))
+        }
+        BackupChange::CancelRestores { subjects } => {
+            match subjects.iter().filter_map(BackupSubject::volume).find(|key| copies.is_given_up(key)) {
+                Some(key) => Err(RequestError::VolumeInUse(format!(
+                    "the node has already given up the data of {key}; finish the restore, or restore another backup"
+                ))),
+                None => Ok(()),
+            }
         }
         BackupChange::Restored { ids, node, failure: None, .. } => {
             state.node(*node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(*node)]))?;
@@ -67,6 +77,29 @@ pub fn check_lost(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), Reques
     Err(RequestError::NodeInUse(format!(
         "node {name} is not down yet; if it works, `wharf volume move` takes its present data to other nodes"
     )))
+}
+
+/// Refuses to continue a restore that has ended since it was planned, because its copy has another role by now.
+fn check_order(
+    copies: ReportedCopies<'_>,
+    key: &VolumeKey,
+    restore: &PendingRestore,
+) -> Result<(), RequestError> {
+    for node in copies.state.nodes().map(|node| node.info.id) {
+        match copies.state.role_of(key, VolumeCopy { id: restore.copy_on(node), node }) {
+            CopyRole::Unknown | CopyRole::Restoring | CopyRole::Abandoned => {}
+            CopyRole::Incoming
+            | CopyRole::Current
+            | CopyRole::Kept
+            | CopyRole::Deleted
+            | CopyRole::Unwanted => {
+                return Err(RequestError::VolumeInUse(format!(
+                    "the same restore of {key} has just ended; see `wharf backup status`"
+                )));
+            }
+        }
+    }
+    if restore.cause == RestoreCause::InPlace { check_in_place(copies, key) } else { Ok(()) }
 }
 
 /// Refuses to give up the data of a volume that is in use, or that its node cannot replace.

@@ -144,7 +144,7 @@ fn with_advice(error: repository::Error, folder: &Folder) -> Box<dyn Error> {
     let is_volume =
         folder.part.is_none() && matches!(folder.subject.parse(), Ok(model::BackupSubject::Volume(_)));
     let alternatives = match folder.replaces {
-        Some(_) => ", or choose another node with --node",
+        Some(_) => ", or use --node instead of --in-place",
         None if is_volume => {
             ", choose another node with --node, or give up the current data with `wharf backup restore --in-place`"
         }
