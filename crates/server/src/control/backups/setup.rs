@@ -78,10 +78,15 @@ impl Control {
         let known =
             view.state.backups().destination().filter(|known| known.master_key == destination.master_key);
         let lineage = known.map_or_else(|| catalog.lineage_of(cluster), |known| known.lineage.clone());
-        if setup.takes_over {
-            return Ok(catalog.succession(&catalog.divide(cluster, &lineage).0));
-        }
         let writers = catalog.writers();
+        if setup.takes_over {
+            let is_stranger = known.is_none() && catalog.made_by(cluster).next().is_none();
+            let (inherited, _) = match writers.first().filter(|_| is_stranger) {
+                Some(owner) => catalog.divide(*owner, &catalog.lineage_of(*owner)),
+                None => catalog.divide(cluster, &lineage),
+            };
+            return Ok(catalog.succession(&inherited));
+        }
         let is_writer = writers.contains(&cluster) || known.is_some_and(|known| !known.is_read_only());
         let other =
             if is_writer { catalog.successor_of(cluster, &lineage) } else { writers.first().copied() };

@@ -1,5 +1,7 @@
 //! Plans the recovery of a lost cluster, which needs nothing but reads from the destination.
 
+use std::collections::BTreeMap;
+
 use data_planner::Catalog;
 use manager::{Codec, RequestError, StateTooNew, View};
 use model::{BackupDestination, BackupSubject, ClusterId, IdSource, Name, listing::first_few, schedule::utc};
@@ -71,6 +73,7 @@ impl Control {
         let mut plan = Plan::new(&recovery, &lost, &all, changes.collect());
         let state = Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) };
         plan.answer.items.insert(0, state);
+        plan.answer.notes.extend(other_clusters(&catalog, source));
         let pulled = recovery.needs_registry(&lost).into_iter();
         plan.answer.notes.extend(pulled.map(|name| {
             format!("image {name} has no backup, so its registry must still have the deployed version")
@@ -108,6 +111,14 @@ fn source(catalog: &Catalog, named: Option<&str>) -> Result<ClusterId, Status> {
     };
     let choices = Vec::from_iter(writers.iter().filter_map(describe)).join(" or ");
     chosen.ok_or_else(|| Status::failed_precondition(format!("{doubt}; add {choices}")))
+}
+
+/// Returns a sentence for each other cluster that could be recovered.
+fn other_clusters(catalog: &Catalog, source: ClusterId) -> impl Iterator<Item = String> {
+    let times = catalog.all().iter().filter_map(|backup| Some((backup.details.cluster?, backup.at)));
+    BTreeMap::from_iter(times).into_iter().filter(move |(other, _)| *other != source).map(|(other, last)| {
+        format!("--cluster {other} would recover another cluster, whose last backup is from {}", utc(last))
+    })
 }
 
 fn decrypt(file: &[u8], key: &KeyFile) -> Result<State, Status> {
