@@ -162,3 +162,21 @@ fn vanished_backups_are_made_again_and_a_new_destination_names_the_old_one() {
     project.ok(&format!("wharf backup setup {DESTINATION}; wharf backup restore data"));
     hosts.end();
 }
+
+#[test]
+fn deleted_data_gives_way_to_its_restore_and_to_a_filling_disk() {
+    let hosts = Hosts::start(1);
+    hosts.host(1).stop("agent");
+    hosts.host(1).sh("mkfs.ext4 -q -m 0 /srv/disk 48M; mount -o loop /srv/disk /var/lib/wharf/agent/volumes");
+    hosts.host(1).start("agent");
+    hosts.host(1).wait_for_nodes(1);
+    let project = deploy(&hosts);
+    let fill = "wharf exec db -- sh -c 'busybox yes | busybox head -c 24000000 >/data/large; sync'";
+    project.ok(&format!("{fill}; wharf backup setup {DESTINATION}"));
+    project.says("wharf backup restore data", 1, &["--in-place"]);
+    project.ok("wharf down -v; wharf backup restore data; wharf up -d; wharf exec db -- ls /data/large");
+
+    project.ok(&format!("wharf down -v; wharf up -d; {fill} || true"));
+    project.wait_for("echo copies=$(find /var/lib/wharf/agent/volumes -name large | wc -l)", "copies=1");
+    hosts.end();
+}

@@ -59,6 +59,8 @@ pub(crate) struct StreamClosed;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamError {
     Failed(String),
+    /// A restore does not fit on the disk.
+    NoSpace(String),
     /// An error that the server distinguishes from others.
     Refused(v1::relay_frame::relay_error::Kind, String),
     Closed,
@@ -102,7 +104,7 @@ async fn dial_back(
     // Fails if the server has closed the stream, which then needs no end.
     let _ = match result.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(()) => stream.send(Frame::End(v1::relay_frame::End {})).await,
-        Err(StreamError::Failed(message)) => {
+        Err(StreamError::Failed(message) | StreamError::NoSpace(message)) => {
             stream.send(Frame::Error(v1::relay_frame::RelayError { message, ..Default::default() })).await
         }
         Err(StreamError::Refused(kind, message)) => {

@@ -33,10 +33,7 @@ fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
 }
 
 fn lacks_space(cluster: ReportedCopies<'_>, node: NodeId) -> bool {
-    cluster
-        .observed
-        .symptoms(node)
-        .is_some_and(|symptoms| symptoms.is_disk_filling || symptoms.free_inodes.is_some())
+    cluster.observed.symptoms(node).is_some_and(|symptoms| symptoms.is_volume_disk_filling)
 }
 
 /// Returns the copies on a node that the state wants deleted, although they have the newest data. A cluster backup can

@@ -77,6 +77,8 @@ pub struct Symptoms {
     pub neighbour_ports: Vec<u16>,
     /// Whether the disk of the images or of the volumes has less than a twentieth of its space left.
     pub is_disk_filling: bool,
+    /// Whether that is true of the space or the inodes of the disk with the volumes.
+    pub is_volume_disk_filling: bool,
     /// The free inodes of one of these disks, if they are less than a twentieth.
     pub free_inodes: Option<u64>,
     pub cpu_pressure: Option<Pressure>,

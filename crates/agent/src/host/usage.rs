@@ -88,10 +88,13 @@ impl Host {
         let full = copies.filter(|copy| is_near_limit(&copy.path(), disk_blocks));
         let full = full.filter_map(|copy| Some(VolumeKey::of_directory(copy.file_name().to_str()?)?.1));
         let disks = [&volumes, &self.config.images_dir()].map(|path| rustix::fs::statvfs(path).ok());
-        let disks = || disks.iter().flatten();
+        let lacks_space =
+            |disk: &rustix::fs::StatVfs| disk.f_bavail < disk.f_blocks.saturating_sub(disk.f_bfree) / 19;
+        let lacks_inodes = |disk: &&rustix::fs::StatVfs| disk.f_favail < disk.f_files / 20;
         let symptoms = Symptoms {
-            is_disk_filling: disks().any(|it| it.f_bavail < it.f_blocks.saturating_sub(it.f_bfree) / 19),
-            free_inodes: disks().filter(|it| it.f_favail < it.f_files / 20).map(|it| it.f_favail).min(),
+            is_disk_filling: disks.iter().flatten().any(lacks_space),
+            is_volume_disk_filling: disks[0].iter().any(|disk| lacks_space(disk) || lacks_inodes(&disk)),
+            free_inodes: disks.iter().flatten().filter(lacks_inodes).map(|disk| disk.f_favail).min(),
             ..self.symptoms.lock().clone()
         };
         NodeHealth {

@@ -60,10 +60,7 @@ pub(super) async fn serve(
         let job = Job { host, access, output };
         match work {
             Work::Save(save) => job.save(save, state),
-            Work::Restore(all) => {
-                job.make_room(&all.folders)?;
-                all.folders.into_iter().try_for_each(|folder| job.restore(folder, &events))
-            }
+            Work::Restore(all) => job.restore_all(all.folders, &events),
             Work::Read(folder) => job.read(folder),
             Work::Unlock(_)
             | Work::Probe(_)
@@ -113,6 +110,22 @@ impl Job {
             temporaries.push(staging);
         }
         if save.folders.is_empty() { Ok(()) } else { self.run(Work::Save(save), &copies) }
+    }
+
+    fn restore_all(&self, mut folders: Vec<Folder>, events: &EventSender) -> Result<(), StreamError> {
+        let attempt = |folders: &[Folder]| {
+            self.make_room(folders)?;
+            folders.iter().try_for_each(|folder| self.restore(folder.clone(), events))
+        };
+        match attempt(&folders) {
+            Err(StreamError::NoSpace(_)) if folders.iter().any(|folder| folder.may_replace.is_some()) => {
+                folders
+                    .iter_mut()
+                    .for_each(|folder| folder.replaces = folder.may_replace.or(folder.replaces));
+                attempt(&folders)
+            }
+            result => result,
+        }
     }
 
     /// Gives up the copies that restores in place replace, once all their backups are known to be intact and to fit.

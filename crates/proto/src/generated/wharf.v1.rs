@@ -2875,6 +2875,8 @@ pub struct Symptoms {
     pub unencrypted: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, optional, tag = "13")]
     pub facts: ::core::option::Option<HostFacts>,
+    #[prost(bool, tag = "14")]
+    pub is_volume_disk_filling: bool,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5767,6 +5769,9 @@ pub mod backup_job {
         /// For a restore in place: the unused copy that the node gives up, once it has found the backup intact.
         #[prost(fixed64, optional, tag = "8")]
         pub replaces: ::core::option::Option<u64>,
+        /// The copy of a deleted volume that is given up likewise, but only if the restore does not fit beside it.
+        #[prost(fixed64, optional, tag = "12")]
+        pub may_replace: ::core::option::Option<u64>,
         /// The names that a restored image gets, unless other images have them.
         #[prost(string, repeated, tag = "11")]
         pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -5818,7 +5823,7 @@ pub struct BackupIds {
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct BackupReport {
-    #[prost(oneof = "backup_report::Report", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "backup_report::Report", tags = "1, 2, 3, 4, 5, 6, 7, 9, 8")]
     pub report: ::core::option::Option<backup_report::Report>,
 }
 /// Nested message and enum types in `BackupReport`.
@@ -5873,6 +5878,9 @@ pub mod backup_report {
         Freeze(bool),
         #[prost(string, tag = "7")]
         Error(::prost::alloc::string::String),
+        /// Like `error`, if a restore does not fit.
+        #[prost(string, tag = "9")]
+        NoSpace(::prost::alloc::string::String),
         /// For the leader: the reason why a probe or a pruning could not delete.
         #[prost(string, tag = "8")]
         RefusedDeletion(::prost::alloc::string::String),

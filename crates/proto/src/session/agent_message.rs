@@ -174,6 +174,7 @@ table::conversions! {
         neighbour: optional_newtype(NodeId),
         neighbour_ports: each(port),
         is_disk_filling: same,
+        is_volume_disk_filling: same,
         free_inodes: same,
         cpu_pressure: optional,
         memory_pressure: optional,

@@ -285,6 +285,7 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         neighbour: Some(model::NodeId(memory)),
                         neighbour_ports: vec![memory as u16],
                         is_disk_filling: cpu > memory,
+                        is_volume_disk_filling: cpu < memory,
                         free_inodes: Some(memory),
                         cpu_pressure: Some(model::Pressure { used_percent: 97, services: Vec::new() }),
                         memory_pressure: None,

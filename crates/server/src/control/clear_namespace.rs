@@ -26,6 +26,7 @@ impl Control {
                 spares_volumes: asked.spare_volumes,
             })
             .await?;
+            self.discard_deleted(&name).await?;
             if settings == Settings::Deleted {
                 match self
                     .request(Request::Delete { objects: vec![ObjectKey::Namespace(name.clone())] })

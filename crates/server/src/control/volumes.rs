@@ -108,6 +108,17 @@ impl Control {
         Ok(v1::RemoveVolumeResponse {})
     }
 
+    /// Deletes the data of the deleted volumes in a namespace, so that the next holder of its name cannot adopt them.
+    pub(super) async fn discard_deleted(&self, namespace: &Name) -> Result<(), Status> {
+        let view = self.leaders_view().await?;
+        for UnknownCopy { volume, copy, role, .. } in reported(&view).all_unknown() {
+            if role == CopyRole::Deleted && volume.namespace == *namespace {
+                self.request(Request::Volume(VolumeRequest::Discard { copy })).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until nodes have deleted copies. Fails if only copies are left that their nodes cannot delete now.
     async fn wait_for_removal(&self, key: &VolumeKey, copies: &[CopyId]) -> Result<(), Status> {
         let removed = self.wait_for_view(|view| {

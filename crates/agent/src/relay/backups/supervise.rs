@@ -79,6 +79,7 @@ impl Job {
                 Report::Progress(_) if frozen.is_some() => {}
                 Report::Skipped(_) if frozen.is_some() => delayed.push(report),
                 Report::Files(list) => write_list(&list, &self.output)?,
+                Report::NoSpace(message) => return Err(StreamError::NoSpace(message)),
                 Report::Error(message) => return Err(StreamError::Failed(message)),
                 Report::Progress(_)
                 | Report::MasterKey(_)

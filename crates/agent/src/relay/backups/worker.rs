@@ -96,8 +96,12 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
         Work::Restore(all) => {
             let mut promised_bytes = 0;
             for folder in &all.folders {
-                promised_bytes += restore(open()?, folder, promised_bytes, agent.clone())
-                    .map_err(|error| with_advice(error, folder))?;
+                match restore(open()?, folder, promised_bytes, agent.clone()) {
+                    Err(repository::Error::NoSpace(shortage)) => {
+                        return Ok(agent.report(Report::NoSpace(with_advice(&shortage, folder)))?);
+                    }
+                    result => promised_bytes += result?,
+                }
             }
         }
         Work::Read(Folder { backup, source, part, .. }) => {
@@ -139,8 +143,7 @@ fn restore(
     }
 }
 
-fn with_advice(error: repository::Error, folder: &Folder) -> Box<dyn Error> {
-    let repository::Error::NoSpace(shortage) = &error else { return error.into() };
+fn with_advice(shortage: &volumes::Shortage, folder: &Folder) -> String {
     let is_volume =
         folder.part.is_none() && matches!(folder.subject.parse(), Ok(model::BackupSubject::Volume(_)));
     let alternatives = match folder.replaces {
@@ -150,7 +153,7 @@ fn with_advice(error: repository::Error, folder: &Folder) -> Box<dyn Error> {
         }
         None => "",
     };
-    format!("{shortage}; free space there{alternatives}").into()
+    format!("{shortage}; free space there{alternatives}")
 }
 
 fn snapshot(stored: repository::Snapshot) -> Report {

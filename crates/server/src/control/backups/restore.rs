@@ -111,7 +111,15 @@ impl Control {
             (true, Some(_)) => return Err(invalid("a restore in place stays on the present node")),
         };
         let restores = recovery.restores(&view.state, cause, node, ids);
-        Ok(Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost: None }]))
+        let mut plan =
+            Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost: None }]);
+        let deleted = recovery
+            .0
+            .keys()
+            .filter_map(BackupSubject::volume)
+            .filter(|key| reported(view).only_deleted(key).is_some());
+        plan.answer.notes.extend(deleted.map(|key| format!("`wharf volume adopt {key}` brings back the data as it was deleted, unless this restore needs its space")));
+        Ok(plan)
     }
 
     async fn plan_host(

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use data_planner::{Catalog, Task, Work};
-use manager::Codec;
+use manager::{Codec, View};
 use model::{
-    BackupDestination, BackupSubject, ClusterId, NodeId, Phase, ReplicaId, RestoreCause, StoredBackup,
+    BackupDestination, BackupSubject, ClusterId, NodeId, PendingRestore, Phase, ReplicaId, RestoreCause,
+    StoredBackup,
 };
 use proto::v1::{
     self,
@@ -50,24 +51,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             job::Work::Save(save(task, backup))
         }
         Work::Restore(restores) => {
-            let view = leader.event_loop.local_view();
-            let cluster = ReportedCopies { state: &view.state, observed: &view.observed };
-            let folders = restores.iter().map(|(subject, restore)| Folder {
-                subject: subject.to_string(),
-                copy: restore.copy_on(node).0,
-                backup: restore.backup.clone(),
-                source: restore.source.to_string(),
-                replaces: task
-                    .copy_of(subject)
-                    .filter(|_| restore.cause == RestoreCause::InPlace)
-                    .map(|id| id.0),
-                names: match subject {
-                    BackupSubject::Image(image) => data_planner::lost_names(cluster, image),
-                    _ => Vec::new(),
-                },
-                ..Folder::default()
-            });
-            job::Work::Restore(Folders { folders: folders.collect() })
+            job::Work::Restore(restore(&leader.event_loop.local_view(), restores, node))
         }
         // The day of the last success chooses the part, so a damaged part is read until it is repaired.
         Work::Check => {
@@ -121,6 +105,31 @@ async fn compare_records(leader: &Leader, task: &Task, catalog: &Catalog) -> Res
         "the last backups of {names} have vanished from the destination, and are made again; look for a lifecycle \
          rule or a program that deletes objects there"
     )))
+}
+
+fn restore(view: &View, restores: &BTreeMap<BackupSubject, PendingRestore>, node: NodeId) -> Folders {
+    let cluster = ReportedCopies { state: &view.state, observed: &view.observed };
+    let folder = |(subject, restore): (&BackupSubject, &PendingRestore)| {
+        let mut folder = Folder {
+            subject: subject.to_string(),
+            copy: restore.copy_on(node).0,
+            backup: restore.backup.clone(),
+            source: restore.source.to_string(),
+            ..Folder::default()
+        };
+        match subject {
+            BackupSubject::Volume(key) => {
+                let present =
+                    view.state.volumes().get(key).filter(|_| restore.cause == RestoreCause::InPlace);
+                folder.replaces = present.map(|volume| volume.current.id.0);
+                folder.may_replace = cluster.only_deleted(key).map(|id| id.0);
+            }
+            BackupSubject::Image(image) => folder.names = data_planner::lost_names(cluster, image),
+            BackupSubject::State | BackupSubject::Check | BackupSubject::Prune => {}
+        }
+        folder
+    };
+    Folders { folders: restores.iter().map(folder).collect() }
 }
 
 fn save(task: &Task, backup: &StoredBackup) -> job::Save {
