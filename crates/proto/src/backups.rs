@@ -130,6 +130,7 @@ table::oneofs! {
             wall as wall_unix_ms: newtype(Timestamp),
             failure: same,
         } => Restored(backup_change::Restored),
+        Vanished { subjects: each(parsed) } => Vanished(v1::BackupSubjects),
         CancelRestores { subjects: each(parsed) } => CancelRestores(v1::BackupSubjects),
         Import {
             part: with(|part| codec::encode_snapshot(part).into(), |wire| Box::new(codec::decode_snapshot(&wire)?))

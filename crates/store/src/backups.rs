@@ -38,6 +38,10 @@ pub enum BackupChange {
         backup: Option<StoredBackup>,
         failure: Option<String>,
     },
+    /// Forgets last backups that the destination lacks, and requests new ones.
+    Vanished {
+        subjects: Vec<BackupSubject>,
+    },
     /// Orders restores. A `lost` node is removed, and its other volumes begin again without data.
     Restore {
         restores: BTreeMap<BackupSubject, PendingRestore>,
@@ -73,6 +77,7 @@ impl BackupChange {
             BackupChange::Restore { restores, .. } => restores
                 .values()
                 .any(|restore| restore.cause == RestoreCause::InPlace || restore.data_time.is_some()),
+            BackupChange::Vanished { .. } => true,
             BackupChange::Request { .. }
             | BackupChange::Restored { .. }
             | BackupChange::CancelRestores { .. } => false,

@@ -5578,7 +5578,7 @@ pub struct BackupSubjects {
 pub struct BackupChange {
     #[prost(uint64, tag = "8")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "backup_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "backup_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 9")]
     pub kind: ::core::option::Option<backup_change::Kind>,
 }
 /// Nested message and enum types in `BackupChange`.
@@ -5647,6 +5647,8 @@ pub mod backup_change {
         /// A state in the format of snapshots.
         #[prost(bytes, tag = "7")]
         Import(::prost::bytes::Bytes),
+        #[prost(message, tag = "9")]
+        Vanished(super::BackupSubjects),
     }
 }
 /// See `model/src/after_restore.rs`.

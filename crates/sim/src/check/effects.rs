@@ -123,7 +123,7 @@ effects! {
         Request::Backup(BackupChange::Configure { destination }) => state.backups().destination() == destination.as_ref(),
         Request::Backup(BackupChange::Import { part }) => part.backups().are_on() == state.backups().are_on()
             && part.services().all(|lost| state.service(&lost.key).is_some_and(|new| new.spec == lost.spec)),
-        Request::Backup(BackupChange::Request { subjects }) => !state.backups().are_on()
+        Request::Backup(BackupChange::Request { subjects } | BackupChange::Vanished { subjects }) => !state.backups().are_on()
             || subjects.iter().all(|it| state.backups().record(it).is_some_and(|it| it.requested.is_some())),
         Request::Backup(BackupChange::Ended { subjects, failure, .. }) =>
             subjects.iter().filter_map(|it| state.backups().record(it)).all(|it| it.failure.is_some() == failure.is_some()),

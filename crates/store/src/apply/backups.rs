@@ -24,6 +24,14 @@ impl State {
         match change {
             BackupChange::Configure { destination } => self.set_destination(destination),
             BackupChange::Request { subjects } => self.request_backups(subjects),
+            BackupChange::Vanished { subjects } => {
+                for subject in &subjects {
+                    let record = self.backups.record_mut(subject.clone());
+                    record.last = None;
+                    record.done_at = None;
+                }
+                self.request_backups(subjects);
+            }
             BackupChange::Ended { subjects, began, wall, backup, failure } => {
                 for subject in subjects {
                     let record = self.backups.record_mut(subject);

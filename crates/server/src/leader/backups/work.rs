@@ -88,7 +88,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
     }
 }
 
-/// Fails if the destination lacks the last backup of any subject. Such a subject counts as failed, and is stored again.
+/// Fails if the destination lacks the last backup of any subject. Such a subject is stored again.
 async fn compare_records(leader: &Leader, task: &Task, catalog: &Catalog) -> Result<(), Status> {
     let is_missing = |subject: &BackupSubject| {
         let last = task.state.backups().record(subject).and_then(|record| record.last.as_ref());
@@ -99,8 +99,11 @@ async fn compare_records(leader: &Leader, task: &Task, catalog: &Catalog) -> Res
         return Ok(());
     }
     let names = model::listing::first_few(missing.iter().map(BackupSubject::label), 10);
-    let reason = "its last backup has vanished from the destination".to_owned();
-    super::record(leader, task.record(missing, Err(reason), clock::wall())).await?;
+    let change = match task.state.level() >= model::FeatureLevel::RECOVERY {
+        true => BackupChange::Vanished { subjects: missing },
+        false => BackupChange::Request { subjects: missing },
+    };
+    super::record(leader, change).await?;
     Err(Status::failed_precondition(format!(
         "the last backups of {names} have vanished from the destination, and are made again; look for a lifecycle \
          rule or a program that deletes objects there"
