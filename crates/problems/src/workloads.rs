@@ -219,7 +219,7 @@ impl Workload<'_> {
                 return waiting(reason, rollout.stage.and_then(|stage| stage.since));
             }
             RolloutPhase::Progressing => {
-                let (reason, since) = self.overdue_stage()?;
+                let (reason, since) = self.overdue_stage().or_else(|| self.missing_dependency())?;
                 return waiting(reason, Some(since));
             }
             RolloutPhase::Completed { .. } => return None,
@@ -267,6 +267,20 @@ impl Workload<'_> {
             .iter()
             .find(|it| matches!(it, WaitingOn::Stage { .. }))?;
         Some((state.to_string(), end))
+    }
+
+    /// Describes a dependency that does not exist, and returns the start of the rollout, which would wait for ever.
+    fn missing_dependency(&self) -> Option<(String, Timestamp)> {
+        let Service { key, rollout, spec, .. } = self.service;
+        let missing = self.service.dependencies().find(|needed| {
+            self.view.state.service(needed).is_none()
+                && self.view.waiting_on(key).contains(&WaitingOn::Dependency { service: needed.name.clone() })
+        })?;
+        let reason = format!(
+            "it depends on {missing}, which does not exist; deploy that, or remove it from `dependsOn`"
+        );
+        self.has_lasted(rollout.started_at, spec.update.progress_deadline)
+            .then_some((reason, rollout.started_at))
     }
 
     fn maintenance(&self) -> Option<Problem> {
