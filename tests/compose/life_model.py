@@ -43,6 +43,8 @@ class Model:
         # Whether `up` has run since data was last replaced.
         self.is_deployed = True
         self.has_predecessor = False
+        # Whether the volume was created again, and no restore or adoption has followed.
+        self.is_undecided = False
 
     @property
     def tag(self) -> str:
@@ -65,7 +67,7 @@ class Model:
             "delete_now": 0 if has_deleted else 1,
             "delete_and_adopt": 1,
             "adopt": 8 if self.deleted else 0,
-            "restore_deleted": 10 if self.volume and "adopt" not in self.steps else 0,
+            "restore_deleted": 10 if self.is_undecided and "adopt" not in self.steps else 0,
             "lose_host_with_data": 4 if self.hosts > 1 else 0,
             "lose_other_host": 1 if self.hosts > 1 else 0,
             "lose_cluster": 3 + 2 * loses_migration,
@@ -113,6 +115,7 @@ class Model:
     def return_to(self, data: Data) -> None:
         """Replaces the data. wharf makes a backup after that."""
         self.data = data
+        self.is_undecided = False
         self.deleted = None
         self.is_deployed = False
         self.backup()
@@ -155,6 +158,7 @@ class Model:
         self.deleted = self.data
         self.data = replace(self.data, rows=())
         self.volume += 1
+        self.is_undecided = True
         self.up()
         self.backup()
 
@@ -163,6 +167,7 @@ class Model:
         self.deleted = None
 
     def delete_and_adopt(self) -> None:
+        self.is_undecided = False
         self.write()
         self.deleted = None
         self.up()

@@ -97,6 +97,7 @@ fn down_with_volumes_can_be_taken_back_with_and_without_backups() {
     project.ok("wharf backup restore data $(wharf backup restore data 2>&1 | grep -o -- '--at [0-9a-f]*' | tail -n 1)");
     project.wait_for(READ, "v1 first");
 
+    project.ok("wharf backup now; wharf backup restore data");
     project.ok("wharf down -v; wharf volume rm data");
     project.says("grep -r first /var/lib/wharf/agent/volumes", 1, &[]);
     hosts.end();
@@ -159,7 +160,7 @@ fn vanished_backups_are_made_again_and_a_new_destination_names_the_old_one() {
     project.ok("wharf down -v --now; cd /; wharf backup now; mkdir $TMPDIR/next");
     project.says("wharf backup setup $TMPDIR/next --key $TMPDIR/key", 0, &["the earlier backups stay at"]);
     project.says("wharf backup restore data", 1, &["the earlier backups stay at"]);
-    project.ok(&format!("wharf backup setup {DESTINATION}; wharf backup restore data"));
+    project.ok(&format!("wharf backup setup {DESTINATION}; wharf backup restore shop/data"));
     hosts.end();
 }
 
@@ -178,5 +179,24 @@ fn deleted_data_gives_way_to_its_restore_and_to_a_filling_disk() {
 
     project.ok(&format!("wharf down -v; wharf up -d; {fill} || true"));
     project.wait_for("echo copies=$(find /var/lib/wharf/agent/volumes -name large | wc -l)", "copies=1");
+    hosts.end();
+}
+
+#[test]
+fn the_undo_of_the_last_deletion_brings_back_all_volumes_of_a_replica() {
+    let hosts = Hosts::start(1);
+    let project = Project::on(hosts.host(1));
+    project.write("\n  db: {<<: *idle, volumes: ['data:/data', 'wal:/wal']}\nvolumes: {data: {}, wal: {}}");
+    let write =
+        |text| project.ok(&format!("wharf up -d; wharf exec db -- sh -c 'echo {text} | tee /data/a /wal/a'"));
+    for text in ["first", "second"] {
+        write(text);
+        project.ok("wharf down -v");
+    }
+    write("third");
+    project.says("wharf volume adopt data", 0, &["shop/wal.1 was deleted with it"]);
+    project.says("wharf volume adopt wal", 1, &[]);
+    project.wait_for("wharf exec db -- cat /data/a /wal/a | xargs", "second second");
+    assert_eq!(project.ok("wharf down -v >&2; grep -rx third /var/lib/wharf/agent/volumes | wc -l"), "2\n");
     hosts.end();
 }

@@ -200,7 +200,12 @@ impl<C: Codec> Manager<C> {
                 Command::PushImage(change).into()
             }
             Request::Volume(request) => {
-                Command::Volumes { change: self.volume_change(at, request)?, at }.into()
+                let change = self.volume_change(at, request)?;
+                let companions =
+                    self.companions(&change).into_iter().map(|change| Command::Volumes { change, at });
+                let mut all = Change::from(Command::Volumes { change, at });
+                all.commands.extend(companions);
+                all
             }
             Request::Backup(change) => Command::Backups { change, at }.into(),
             Request::Routing(change) => Command::Routing { change, at }.into(),

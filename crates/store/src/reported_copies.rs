@@ -4,7 +4,9 @@
 //! current one in a part of the cluster's history that was lost (`model::volume_inventory`). No replica runs with a volume
 //! that has a newer copy, and no volume is created beside an unknown one. Only users adopt or delete such copies.
 
-use model::{CopyId, CopyRole, CurrentCopy, Desired, HeldCopy, NodeId, Replica, VolumeCopy, VolumeKey};
+use model::{
+    CopyId, CopyRole, CurrentCopy, Desired, HeldCopy, NodeId, Replica, Timestamp, VolumeCopy, VolumeKey,
+};
 
 use crate::{Observations, State};
 
@@ -123,11 +125,22 @@ impl<'a> ReportedCopies<'a> {
         })
     }
 
-    /// Returns the data of a deleted volume of this name, unless there are several.
-    pub fn only_deleted(self, volume: &VolumeKey) -> Option<CopyId> {
-        let mut deleted = self.unknown(volume);
-        deleted.retain(|unknown| unknown.role == CopyRole::Deleted && !unknown.is_partial);
-        if let [only] = &deleted[..] { Some(only.copy.id) } else { None }
+    /// Iterates over the complete copies of the deleted volumes of a name, each with the time of its last use.
+    pub fn deleted(self, volume: &VolumeKey) -> impl Iterator<Item = (Timestamp, CopyId)> {
+        let deleted = self
+            .unknown(volume)
+            .into_iter()
+            .filter(|unknown| unknown.role == CopyRole::Deleted && !unknown.is_partial);
+        deleted.filter_map(move |deleted| {
+            Some((self.state.volumes.unused_since(deleted.copy.id)?, deleted.copy.id))
+        })
+    }
+
+    /// Returns the data of the last deletion, unless a user has already returned to later data.
+    pub fn last_deleted(self, volume: &VolumeKey) -> Option<CopyId> {
+        let chosen =
+            self.state.volumes.get(volume).and_then(|known| known.data_times.copies.get(&known.current.id));
+        self.deleted(volume).max().filter(|(time, _)| Some(time) > chosen).map(|(_, id)| id)
     }
 
     /// Whether the node of a volume has deleted its data for a restore in place, which has not succeeded.

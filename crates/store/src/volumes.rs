@@ -37,7 +37,7 @@ pub enum VolumeChange {
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Removes a volume that no service uses, with all its copies.
     Remove { volume: VolumeKey },
-    /// Like `Remove`, but its current copy stays for [`Volume::KEPT_FOR`].
+    /// Like `Remove`, but its copies stay for up to [`Volume::KEPT_FOR`].
     Retire { volume: VolumeKey },
     /// Has nodes delete copies that no replica uses.
     Discard { copies: Vec<VolumeCopy> },
@@ -124,6 +124,11 @@ impl Volumes {
     /// Returns when a deleted or abandoned copy is removed.
     pub fn expiry_of(&self, copy: CopyId) -> Option<Timestamp> {
         Some(self.expiring.get(&copy)?.until)
+    }
+
+    /// Returns when the copy of a deleted volume ceased to be the current one.
+    pub fn unused_since(&self, copy: CopyId) -> Option<Timestamp> {
+        Some(Timestamp(self.expiry_of(copy)?.0.saturating_sub(Volume::KEPT_FOR.0)))
     }
 
     pub fn is_unwanted(&self, copy: VolumeCopy) -> bool {

@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use data_planner::paused_writer;
 use model::{
-    CopyId, Desired, FeatureLevel, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
+    CopyId, Desired, FeatureLevel, Millis, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, VolumeCopy, VolumeKey,
 };
 use store::{GroupUser, Rejected, ReportedCopies, State, VolumeChange, VolumeGroup};
 
 use super::explain_conflict;
 use crate::{Codec, Manager, RequestError, VolumeError, VolumeRequest};
+
+/// One command deletes its volumes within this time.
+const SAME_DELETION: Millis = Millis::from_secs(10);
 
 /// A transfer that is possible now.
 pub(crate) struct PlannedTransfer {
@@ -78,7 +81,7 @@ impl<C: Codec> Manager<C> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
         let id = named
             .or_else(|| copies.to_adopt(&volume))
-            .or_else(|| copies.only_deleted(&volume))
+            .or_else(|| copies.last_deleted(&volume))
             .ok_or_else(|| VolumeError::NameCopy(volume.clone()))?;
         let is_usable =
             |copy: &VolumeCopy| self.observed.is_ready(copy.node) && !state.volumes().is_unwanted(*copy);
@@ -101,6 +104,31 @@ impl<C: Codec> Manager<C> {
         }
         let above = copies.latest(&volume).map(|latest| latest.generation).unwrap_or_default();
         Ok(VolumeChange::Adopt { volume, copy, above })
+    }
+
+    /// Returns the adoptions that accompany that of a deleted volume, so that no replica gets a mixture of old and new data:
+    /// of the volumes that were deleted with it, and that its replicas mount or that do not exist.
+    pub(crate) fn companions(&self, change: &VolumeChange) -> Vec<VolumeChange> {
+        let copies = self.proposed_copies();
+        let VolumeChange::Adopt { volume, copy, .. } = change else { return Vec::new() };
+        let Some((deleted_at, _)) = copies.deleted(volume).find(|(_, id)| *id == copy.id) else {
+            return Vec::new();
+        };
+        let group = copies.state.volume_group([volume]).volumes;
+        let others = BTreeSet::from_iter(copies.all_unknown().into_iter().map(|unknown| unknown.volume));
+        let belongs = |other: &VolumeKey| {
+            other != volume
+                && other.namespace == volume.namespace
+                && (group.contains(other) || copies.state.volumes().get(other).is_none())
+        };
+        let adopt = |other: VolumeKey| {
+            let distances = copies.deleted(&other).map(|(time, id)| (time.0.abs_diff(deleted_at.0), id));
+            let (_, id) = distances.min().filter(|(distance, _)| *distance <= SAME_DELETION.0)?;
+            self.check_grants_of_volume(&VolumeRequest::Adopt { volume: other.clone(), copy: Some(id) })
+                .ok()?;
+            self.adoption(other, Some(id)).ok()
+        };
+        others.into_iter().filter(belongs).filter_map(adopt).collect()
     }
 
     /// Finds an earlier or unknown copy that a user wants to delete.

@@ -35,6 +35,8 @@ impl State {
             }
             VolumeChange::Retire { volume } => {
                 self.let_expire(self.unused_copy(&volume)?, at);
+                let earlier = self.volumes.all.get(&volume).into_iter().flat_map(|known| &known.kept);
+                self.volumes.expiring.extend(earlier.map(|kept| (kept.copy.id, *kept)));
                 self.drop_volume(&volume, at)
             }
             VolumeChange::ShiftTime { from } => {
@@ -209,11 +211,10 @@ impl State {
         at: Timestamp,
     ) -> Changes {
         let mut changes = self.drop_transfers_of(&key, "another copy was adopted", at);
-        let expiry = self.volumes.expiry_of(copy.id);
+        let deleted_at = self.volumes.unused_since(copy.id);
         self.forget_unwanted(&[copy.id]);
         self.set_current(key.clone(), copy, at);
-        if let Some(expiry) = expiry {
-            let deleted_at = Timestamp(expiry.0.saturating_sub(Volume::KEPT_FOR.0));
+        if let Some(deleted_at) = deleted_at {
             self.set_data_time(&key, copy.id, deleted_at, at);
         }
         if let Some(volume) = self.volume_mut(&key) {

@@ -117,6 +117,7 @@ async fn names(client: &mut Client, namespace: &Name, kinds: &[Kind]) -> BTreeSe
         && let Ok(listing) = volumes::list(client, Some(namespace)).await
     {
         names.extend(listing.keys().iter().map(|key| key.name.to_string()));
+        names.extend(listing.deleted.iter().map(|deleted| deleted.volume.name.to_string()));
     }
     for (wanted, kind) in [(Kind::Configs, ValueSetKind::Config), (Kind::Secrets, ValueSetKind::Secret)] {
         let request = v1::ListValueSetsRequest {

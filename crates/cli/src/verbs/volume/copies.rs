@@ -4,7 +4,7 @@ use client::{
     Client,
     volumes::{VolumeView, list_again},
 };
-use model::{CopyId, Name, VolumeKey};
+use model::{CopyId, Name, Volume, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Adopt, Change},
@@ -21,11 +21,17 @@ pub(super) async fn change(client: &mut Client, key: &VolumeKey, change: Change)
 }
 
 pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
+    let before = list_again(client, Some(&key.namespace)).await?;
     change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
     let listing = list_again(client, Some(&key.namespace)).await?;
     let shown =
         listing.volume(key).ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))?;
     say(format_args!("volume {key} is copy {} on node {} now", shown.volume.current.id, shown.node));
+    for Volume { key: other, current, .. } in listing.volumes.iter().map(|other| &other.volume) {
+        if other != key && before.spare_of(other).any(|spare| spare.id == current.id) {
+            say(format_args!("volume {other} was deleted with it, and is back too"));
+        }
+    }
     let of_replica = listing.volumes.iter().filter(|other| {
         let is_shared = !shown.shared_by.is_empty() || !other.shared_by.is_empty();
         !other.users().is_disjoint(&shown.users()) && (is_shared || other.volume.key.slot == key.slot)
@@ -81,7 +87,8 @@ pub async fn remove_volume(client: &mut Client, found: &VolumeView, data: Data) 
     // Nodes can report copies while the volume is deleted, so the earlier listing is outdated.
     for unknown in list_again(client, Some(&key.namespace)).await?.spare_of(key) {
         let kept = match unknown.expires_at {
-            Some(_) => "data of it for up to a day",
+            Some(_) if unknown.id == found.volume.current.id => "its data for up to a day",
+            Some(_) => "earlier data of it for less than a day",
             None => "an unknown copy of it",
         };
         eprint(&format!("note: node {} keeps {kept}: {}\n", unknown.node, unknown.advice()));

@@ -117,7 +117,7 @@ impl Control {
             .0
             .keys()
             .filter_map(BackupSubject::volume)
-            .filter(|key| reported(view).only_deleted(key).is_some());
+            .filter(|key| reported(view).last_deleted(key).is_some());
         plan.answer.notes.extend(deleted.map(|key| format!("`wharf volume adopt {key}` brings back the data as it was deleted, unless this restore needs its space")));
         Ok(plan)
     }
@@ -152,9 +152,13 @@ fn volume_backup<'a>(
     choice: Choice<'a>,
     volume: &BackupSubject,
 ) -> Result<&'a StoredBackup, Status> {
+    // A restore or an adoption was the choice.
+    let present = volume.volume().and_then(|key| view.state.volumes().get(key));
+    let has_chosen = present.is_some_and(|present| present.data_times.rewound_at > Timestamp(0));
     let is_named = !choice.id.is_empty() || choice.not_after.is_some();
     if let [last, _, ..] = choice.lives(volume)[..]
         && !is_named
+        && !has_chosen
         && crate::clock::wall().since(Timestamp(last.subjects[volume])) < YOUNG
     {
         let lives = choice.lives(volume).into_iter().map(|backup| {

@@ -125,7 +125,7 @@ fn restore(view: &View, restores: &BTreeMap<BackupSubject, PendingRestore>, node
                 let present =
                     view.state.volumes().get(key).filter(|_| restore.cause == RestoreCause::InPlace);
                 folder.replaces = present.map(|volume| volume.current.id.0);
-                folder.may_replace = cluster.only_deleted(key).map(|id| id.0);
+                folder.may_replace = cluster.last_deleted(key).map(|id| id.0);
             }
             BackupSubject::Image(image) => folder.names = data_planner::lost_names(cluster, image),
             BackupSubject::State | BackupSubject::Check | BackupSubject::Prune => {}
