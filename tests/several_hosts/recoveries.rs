@@ -200,3 +200,25 @@ fn the_undo_of_the_last_deletion_brings_back_all_volumes_of_a_replica() {
     assert_eq!(project.ok("wharf down -v >&2; grep -rx third /var/lib/wharf/agent/volumes | wc -l"), "2\n");
     hosts.end();
 }
+
+#[test]
+fn a_drill_skips_a_stopped_service_and_fails_for_one_that_crashes() {
+    let mut hosts = Hosts::start(1);
+    hosts.boot_next();
+    let real = Project::on(hosts.host(1));
+    real.write(
+        "
+  idle: *idle
+  db:
+    <<: *idle
+    command: sh -c 'busybox mkdir /data/lock && exec sleep 9999; sleep 8; exit 1'
+    volumes: ['data:/data']
+volumes: {data: {}}",
+    );
+    real.ok(&format!(
+        "wharf up -d; wharf compose stop idle; mkdir $TMPDIR/backups; wharf backup setup {DESTINATION}"
+    ));
+    let drill = format!("wharf backup recover-cluster {DESTINATION} --yes --drill");
+    empty_cluster(&hosts, 2).says(&drill, 4, &["shop/db does not keep running"]);
+    hosts.end();
+}

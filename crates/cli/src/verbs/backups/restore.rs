@@ -1,6 +1,6 @@
 //! Shows which data returns, orders the restores, and waits for them and for the services.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use client::{
     Client,
@@ -8,7 +8,7 @@ use client::{
     query::{self, StatusQuery},
     text::one_line,
 };
-use model::{BackupSubject, Service, Timestamp};
+use model::{BackupSubject, Service, ServiceKey, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
 
 use super::{label, wait};
@@ -25,6 +25,9 @@ use crate::{
 
 /// The time that services get to start after their data is back.
 const START: Duration = Duration::from_secs(15 * 60);
+
+/// The time for which the services of a drill have to keep running. Many programs read their data only after a while.
+const WATCH: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) -> Result<Code, Failure> {
     let request = v1::RestoreBackupsRequest {
@@ -51,7 +54,12 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
     match scope {
         Scope::Volumes(_) => Ok(Code::Done),
         Scope::Cluster(cluster) if cluster.is_drill || cluster.is_copy => {
-            wait_for_services(client, |service| !plan.idle_services.contains(&service.key.to_string())).await
+            match wait_for_services(client, |service| !plan.idle_services.contains(&service.key.to_string()))
+                .await?
+            {
+                Code::Done if cluster.is_drill => watch_for_crashes(client).await,
+                code => Ok(code),
+            }
         }
         Scope::Cluster(_) => {
             eprint(
@@ -92,10 +100,35 @@ async fn wait_for_services(
 ) -> Result<Code, Failure> {
     eprint("The restore is complete. Do not repeat it if a service fails to start.\n");
     let mut services = query::status(client, StatusQuery::all()).await?.services;
-    let should_run = |it: &Service| !it.spec.is_job() && it.deleting_since.is_none();
+    let should_run = |it: &Service| !it.spec.is_job() && it.deleting_since.is_none() && it.halt().is_none();
     services.retain(|it| is_selected(&it.service) && should_run(&it.service) && it.wanted > 0);
     let targets = services.into_iter().map(|it| WaitTarget::Available { service: it.service.key }).collect();
     for_replicas(client, targets, &Waiting { wait: true, timeout: START }).await
+}
+
+/// Fails if a running container ends within [`WATCH`].
+async fn watch_for_crashes(client: &mut Client) -> Result<Code, Failure> {
+    eprint(&format!("Watching the services for {} s.\n", WATCH.as_secs()));
+    let before = processes(client).await?;
+    tokio::time::sleep(WATCH).await;
+    let after = processes(client).await?;
+    match before.difference(&after).next() {
+        None => Ok(Code::Done),
+        Some((key, _)) => Err(Failure::new(format!("{key} does not keep running with the restored data"))
+            .help(format!("see `wharf logs {key}`"))
+            .code(Code::FailedAndPaused)),
+    }
+}
+
+/// Returns the running containers, each as its service and the id of its process.
+async fn processes(client: &mut Client) -> Result<BTreeSet<(ServiceKey, u32)>, Failure> {
+    let mut all = BTreeSet::new();
+    for found in query::status(client, StatusQuery::all()).await?.services {
+        let containers =
+            found.replicas.iter().flat_map(|replica| &replica.observed).flat_map(|seen| &seen.containers);
+        all.extend(containers.filter_map(|container| Some((found.service.key.clone(), container.pid()?))));
+    }
+    Ok(all)
 }
 
 fn text(plan: &v1::RestoreBackupsResponse) -> String {
