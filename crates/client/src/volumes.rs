@@ -147,6 +147,11 @@ impl VolumeView {
             && (key.slot.get() == slot || !self.shared_by.is_empty())
     }
 
+    /// Iterates over the earlier copies on nodes of the cluster.
+    pub fn reachable_kept(&self) -> impl Iterator<Item = &model::KeptCopy> {
+        self.volume.kept.iter().filter(|kept| self.nodes.contains_key(&kept.copy.node.0))
+    }
+
     pub fn is_on_removed_node(&self) -> bool {
         !self.nodes.contains_key(&self.volume.current.node.0)
     }

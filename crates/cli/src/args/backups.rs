@@ -80,7 +80,7 @@ pub enum BackupVerb {
     },
     /// Return volumes to a backup; their present data is kept for a day
     Restore {
-        /// Volumes, such as db-data or shop/db-data. The volumes of one replica are restored together
+        /// Volumes, such as db-data or shop/db-data. Name all volumes of a replica to restore them together
         #[arg(required = true, value_name = "VOLUME", add = completion::volumes())]
         names: Vec<Target>,
         #[command(flatten)]

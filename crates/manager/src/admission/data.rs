@@ -75,7 +75,8 @@ pub fn check_lost(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), Reques
     }
     let name = copies.state.node_name(node);
     Err(RequestError::NodeInUse(format!(
-        "node {name} is not down yet; if it works, `wharf volume move` takes its present data to other nodes"
+        "node {name} is not down yet; if it is lost, try again in a minute; if it works, `wharf volume move` takes its \
+         present data to other nodes"
     )))
 }
 

@@ -6,8 +6,9 @@ use proto::v1::get_backups_response::{Activity, Item};
 
 use super::{label, status};
 use crate::{
-    exit::Failure,
+    exit::{Code, Failure},
     output::progress::{Progress, Step},
+    signals::with_cleanup,
 };
 
 const DONE: &str = "done";
@@ -16,11 +17,20 @@ pub(super) async fn for_backups(client: &mut Client, subjects: Vec<String>) -> R
     // While a request is pending, the failure is that of an earlier attempt.
     let activity =
         |item: Item| item.backup.map(|it| Activity { failure: it.failure.filter(|_| !it.is_pending), ..it });
-    follow(client, subjects, DONE, activity).await
+    follow(client, subjects, DONE, activity)
+        .await
+        .map_err(|failure| failure.help("`wharf backup status` shows later attempts"))
 }
 
 pub(super) async fn for_restores(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
-    follow(client, subjects, "restored", |item| item.restore).await
+    let Some(result) = with_cleanup(follow(client, subjects, "restored", |item| item.restore)).await? else {
+        return Err(Failure::new("the restore continues")
+            .help("`wharf backup status` shows it, and `wharf backup cancel VOLUME` ends it")
+            .code(Code::Interrupted));
+    };
+    result.map_err(|failure| {
+        failure.help("`wharf backup restore VOLUME` continues a restore that is not tried again")
+    })
 }
 
 async fn follow(
@@ -58,11 +68,7 @@ async fn follow(
         }
         progress.tick();
     }
-    if failures.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::new(failures.join("\n")).help("`wharf backup status` shows later attempts"))
-    }
+    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
 }
 
 /// Continues the word for a stored backup with the files that may be inconsistent in it, if there are any.

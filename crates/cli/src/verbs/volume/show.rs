@@ -93,7 +93,7 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
             ("Backup", shown.backed_up_at.map_or("none".to_owned(), |at| clock.time(at))),
         ]);
         rows.extend(shown.conflict.clone().map(|conflict| ("Problem", conflict)));
-        for kept in &shown.volume.kept {
+        for kept in shown.reachable_kept() {
             let (directory, node) = (key.directory(kept.copy.id), shown.node_name(kept.copy.node));
             rows.push((
                 "Earlier copy",

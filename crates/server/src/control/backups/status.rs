@@ -74,9 +74,13 @@ impl Control {
         };
         let is_due = state.backups().are_on() && !is_excluded;
         let progress = self.backups.progress.lock().get(subject).copied();
+        let is_restored = state.backups().restore(subject).is_some();
         let reason = |failure: &Option<model::BackupFailure>| failure.as_ref().map(|it| it.reason.clone());
-        let backup =
-            Activity { is_pending: record.requested.is_some(), failure: reason(&record.failure), progress };
+        let backup = Activity {
+            is_pending: record.requested.is_some(),
+            failure: reason(&record.failure),
+            progress: progress.filter(|_| !is_restored),
+        };
         let restore = record.restore.as_ref().map(|it| Activity {
             is_pending: it.is_active(),
             failure: reason(&it.failure),
