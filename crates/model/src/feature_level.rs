@@ -42,7 +42,7 @@ impl FeatureLevel {
         "the role ci, grants, limits and previews of namespaces, logins of CI jobs, images for several platforms",
         "notifications and their receivers",
         "pinned host paths, `imageVolumes`, files from images and into volumes, scripts, `networks`, default resources",
-        "containers, health checks and project files that behave as under Docker",
+        "containers, health checks and project files that behave as under Docker, lineages of backups, repairs",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -144,8 +144,10 @@ impl FeatureLevel {
     pub const SITE_MOVES: FeatureLevel = FeatureLevel(22);
     /// Containers, health checks and project files that behave as under Docker.
     pub const COMPOSE_SEMANTICS: FeatureLevel = FeatureLevel(23);
-    /// Lineages of backups, restores in place, deletions that can be taken back, and templates that nodes report.
+    /// Lineages of backups, restores in place, deletions that can be taken back, and specs that nodes report.
     pub const RECOVERY: FeatureLevel = FeatureLevel(23);
+    /// Repairs, the timeline, failing routes in notices, and receivers at Telegram and Teams.
+    pub const REPAIRS: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

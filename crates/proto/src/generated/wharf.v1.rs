@@ -3797,7 +3797,7 @@ pub struct UnknownCopy {
     /// It has replaced the current copy in a part of the cluster's history that was lost.
     #[prost(bool, tag = "5")]
     pub is_newer: bool,
-    /// When the copy of an expired preview is removed.
+    /// When the copy of a deleted volume or an expired preview is removed.
     #[prost(uint64, optional, tag = "6")]
     pub expires_at_unix_ms: ::core::option::Option<u64>,
 }
