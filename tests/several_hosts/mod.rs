@@ -20,6 +20,7 @@ mod faults;
 mod host_access;
 mod host_repairs;
 mod images;
+mod incidents;
 mod ipv6;
 mod jobs;
 mod lost;

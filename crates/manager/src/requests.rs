@@ -7,7 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::{
     Declaration, FeatureLevel, FolderSurvey, Name, ObjectKey, ReplicaTemplate, Revision, RevisionHash,
-    RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey, Timestamp, ValueSetKey,
+    RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, ValueSetKey,
 };
 use sha2::{Digest as _, Sha256};
 use store::{Apply, Command, PushChange, Rejected, State, Step, TrustChange};
@@ -229,7 +229,7 @@ impl<C: Codec> Manager<C> {
         service: ServiceKey,
         to: Option<RevisionNumber>,
     ) -> Result<Command, RequestError> {
-        let to = to.map_or_else(|| self.newest_other_stable(&service), Ok)?;
+        let to = to.map_or_else(|| self.undo_target(&service), Ok)?;
         self.check_undo(service.clone(), to)?;
         Ok(Command::Undo { service, to, skips_run: false, author: self.author(), at })
     }
@@ -321,15 +321,14 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    fn newest_other_stable(&self, key: &ServiceKey) -> Result<RevisionNumber, RequestError> {
+    fn undo_target(&self, key: &ServiceKey) -> Result<RevisionNumber, RequestError> {
         let state = self.proposed_state();
         let service = state.service(key).ok_or_else(|| no_service(key))?;
         if service.deleting_since.is_some() {
             return Err(RequestError::Rejected(vec![Rejected::Deleting(key.clone())]));
         }
-        let is_stable = |revision: &Revision| revision.status == RevisionStatus::Stable;
         let others = state.revisions(key).filter(|revision| revision.number != service.revision);
-        let found = others.rev().find(|revision| is_stable(revision)).map(|revision| revision.number);
+        let found = Revision::last_stable(others.map(|revision| &**revision));
         // During the stages of a rollout, the replicas of the baseline still run.
         store::baseline(service).or(found).ok_or_else(|| RequestError::NothingToUndo { service: key.clone() })
     }

@@ -73,6 +73,15 @@ impl Revision {
         })
     }
 
+    /// Returns the stable revision that was deployed last. An undo is a deploy too, so this need not have the highest
+    /// number.
+    pub fn last_stable<'a>(among: impl IntoIterator<Item = &'a Revision>) -> Option<RevisionNumber> {
+        let stable = among.into_iter().filter(|revision| revision.status == RevisionStatus::Stable);
+        let last =
+            stable.max_by_key(|revision| (revision.deploys.last().map(|deploy| deploy.at), revision.number));
+        last.map(|revision| revision.number)
+    }
+
     /// Whether the role `ci` made the latest deploy.
     pub fn was_last_deployed_by_ci(&self) -> bool {
         self.deploys.last().is_some_and(|deploy| deploy.author.is_ci)

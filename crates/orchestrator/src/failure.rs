@@ -133,7 +133,7 @@ fn missed_progress_deadline(draft: &Draft<'_>) -> Option<String> {
     (is_due && !is_done).then(|| format!("no replica became available for {deadline}"))
 }
 
-/// Returns the revision to roll back to: the baseline of a stage, the previous one if it was stable, or else the newest
+/// Returns the revision to roll back to: the baseline of a stage, the previous one if it was stable, or else the last
 /// stable one. Never one that repeats a script, or lacks data.
 ///
 /// A target that was stable itself is rolled back to the previous revision only. The cause of its failure is most
@@ -156,7 +156,7 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
     if before.is_some() || is_stable(target) {
         return before;
     }
-    state.revisions(key).rev().map(|revision| revision.number).find(is_usable)
+    Revision::last_stable(state.revisions(key).filter(|it| may_run(&it.number)).map(Arc::as_ref))
 }
 
 /// Returns the reason why a replica counts as failed, with its name; `None` if it has not failed.

@@ -323,7 +323,7 @@ pub enum Rollout {
     Undo {
         #[command(flatten)]
         service: OneService,
-        /// Number of the revision (default: the last stable revision before the current one)
+        /// Number of the revision (default: the stable revision that ran before the current one)
         #[arg(long, alias = "to-revision", value_name = "N", add = completion::revisions())]
         to: Option<u64>,
         /// Take back the whole apply that last changed the service: other services, settings, configs and secrets

@@ -3,7 +3,7 @@
 //! These rules only decide about buttons and explanations. The server decides about each request.
 
 use client::status::{NodeView, ServiceView};
-use model::{Mode, Name, Overlap, RevisionNumber, RevisionStatus, RolloutPhase, Scheduling, Trigger};
+use model::{Mode, Name, Overlap, Revision, RevisionNumber, RolloutPhase, Scheduling, Trigger};
 use serde::Deserialize;
 use trust::permissions::Permission;
 
@@ -132,14 +132,12 @@ pub(super) fn is_undo_target(found: &ServiceView, to: RevisionNumber) -> bool {
     to != found.service.revision || found.rolled_back.is_some()
 }
 
-/// Returns the revision that the form of an undo preselects: the baseline of a stage, or else a stable one.
+/// Returns the revision that the form of an undo preselects: the baseline of a stage, or else the last stable one.
 pub(super) fn way_back(found: &ServiceView) -> Option<RevisionNumber> {
     let service = &found.service;
-    let stable = found.revisions.iter().filter(|revision| revision.status == RevisionStatus::Stable);
-    let stable: Vec<RevisionNumber> = stable.map(|revision| revision.number).collect();
     let baseline = service.stage().map(|(_, progress)| progress.baseline);
-    let previous = service.rollout.previous_in_use().filter(|from| stable.contains(from));
-    baseline.into_iter().chain(previous).chain(stable.into_iter().rev()).find(|one| *one != service.revision)
+    let others = found.revisions.iter().filter(|revision| revision.number != service.revision);
+    baseline.filter(|number| *number != service.revision).or(Revision::last_stable(others))
 }
 
 impl NodeVerb {
