@@ -209,6 +209,12 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
         let replicas = of.in_slots().iter().filter(|found| found.replica.revision == revision.number).count();
         let star = if revision.number == of.service.revision { " *" } else { "" };
         let image = &revision.template.main.image;
+        let reason = match origin(revision) {
+            // A reason can push the columns of the author off the screen.
+            Some(origin) if !reason.is_empty() => format!("{origin}: {reason}"),
+            Some(origin) if !has_authors => origin,
+            Some(_) | None => reason.to_owned(),
+        };
         let normal = vec![
             of.service.key.to_string(),
             format!("{}{star}", revision.number),
@@ -216,7 +222,7 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
             replicas.to_string(),
             clock.age(revision.created_at),
             image.reference.clone(),
-            text_or_dash(reason),
+            text_or_dash(&reason),
         ];
         let mut cells =
             width.cells(normal, || vec![revision.hash.to_string(), or_dash(image.digest.as_ref())]);
@@ -226,6 +232,12 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
         cells
     };
     Table::new(&headings, found.iter().map(row).collect())
+}
+
+/// Describes the first deploy of a revision, which tells it from others with the same image name: `5d41402abc by ann`.
+fn origin(revision: &Revision) -> Option<String> {
+    let [name, _, commit, _] = author(Some(&revision.deploys.first()?.author), Width::Normal);
+    Some(if commit == display::NOTHING { format!("by {name}") } else { format!("{commit} by {name}") })
 }
 
 /// The length of a commit id in normal tables.
