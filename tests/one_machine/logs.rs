@@ -50,7 +50,7 @@ fn last_log_lines_of_a_failed_deploy_are_reported_and_kept() {
     assert!(of_revision.starts_with("web.1 | FATAL-42\n"), "{of_revision}");
     assert_eq!(cluster.ok(&["logs", "web"]), "web.1 | good\n");
     assert_eq!(cluster.ok(&["logs", "web", "--search", "GOO", "--tail", "1"]), "web.1 | good\n");
-    assert_eq!(cluster.ok(&["logs", "web", "--search", "fatal"]), "");
+    assert_eq!(cluster.ok(&["logs", "web", "--search", "fatal"]), of_revision);
     let mut following =
         Following::start(&cluster, &["logs", "-f", "web", "--revision", "2", "--search", "fatal"]);
     following.wait_for("web.1 | FATAL-42");

@@ -65,6 +65,9 @@ pub struct Logs {
     /// Show lines after a time, such as 2026-01-31 or "2026-01-31 12:00", or younger than a duration, such as 10m
     #[arg(long, value_name = "WHEN", value_parser = Since::read)]
     pub since: Option<Since>,
+    /// Show lines before a time, or older than a duration. Like --since and --search, this includes replaced replicas
+    #[arg(long, value_name = "WHEN", value_parser = Since::read, conflicts_with = "follow")]
+    pub until: Option<Since>,
     /// Print the time of each line
     #[arg(short, long)]
     pub timestamps: bool,
@@ -74,8 +77,6 @@ pub struct Logs {
     /// Present if lines have the prefixes of Docker.
     #[arg(skip)]
     pub docker_names: Option<compose::ContainerNames>,
-    #[arg(skip)]
-    pub until: Option<Since>,
     #[command(flatten)]
     pub format: OutputFormat,
 }

@@ -7568,6 +7568,9 @@ pub struct LogsRequest {
     /// Whether the stream may contain messages with `silent`.
     #[prost(bool, tag = "24")]
     pub report_silent: bool,
+    /// Includes removed replicas whose logs a node still has. A search without `follow` always does.
+    #[prost(bool, tag = "26")]
+    pub with_removed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogsTarget {

@@ -9,7 +9,6 @@ use crate::args::{
     self, completion,
     container::{Variable, read_variable},
     target::Target,
-    value::Since,
 };
 
 /// The connection of a command to the standard streams of wharf.
@@ -185,6 +184,7 @@ pub struct LogStyle {
 #[derive(Clone, Debug, ClapArgs)]
 #[command(mut_arg("names", |names| names.value_parser(read_slot)))]
 #[command(mut_arg("follow", |follow| follow.help("Continue to print new lines until all containers have ended")))]
+#[command(mut_arg("until", |until| until.help("Show lines before a time, or older than a duration")))]
 #[group(id = "compose_logs")]
 pub struct Logs {
     #[command(flatten)]
@@ -193,9 +193,6 @@ pub struct Logs {
     pub index: Index,
     #[command(flatten)]
     pub style: LogStyle,
-    /// Show lines before a time, or older than a duration
-    #[arg(long, value_name = "WHEN", value_parser = Since::read, conflicts_with = "follow")]
-    pub until: Option<Since>,
 }
 
 #[derive(Clone, Debug, ClapArgs)]

@@ -86,7 +86,9 @@ impl Printer {
         global: &Global,
         args: &args::Logs,
     ) -> Result<(), Failure> {
-        let request = request(global, args)?;
+        let mut request = request(global, args)?;
+        // Nodes would count the lines after the period too.
+        let tail_of_period = request.tail.take_if(|_| args.until.is_some() && !args.follow);
         if let Some(number) = args.run {
             check_run(client, global, args, RunNumber(number)).await?;
         }
@@ -94,14 +96,14 @@ impl Printer {
             check_access(client, global, args).await?;
         }
         let sent = request.clone().with_search_tail();
-        let search_tail = sent.search_tail;
+        let tail = sent.search_tail.or(tail_of_period);
         let lines = match client.logs(sent).await {
             Ok(lines) => lines.into_inner(),
             Err(status) => return Err(refused(client, global, args, status).await),
         };
         let mut lines = LogStream::start(client, request, Some(lines));
         if !args.follow {
-            return read(lines, search_tail, |line| self.line(line)).await;
+            return read(lines, self.until_ns, tail, |line| self.line(line)).await;
         }
         while let Some(line) = next_line(&mut lines).await? {
             self.line(&line)?;
@@ -201,6 +203,9 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
         others.insert(0, v1::LogsTarget { service: Some(service.clone()), replica: replica.take() });
         name.clear();
     }
+    let is_search = args.search.is_some() || args.since.is_some() || args.until.is_some();
+    // Docker shows only the containers that exist.
+    let with_removed = is_search && !args.follow && !args.access && args.docker_names.is_none();
     Ok(v1::LogsRequest {
         namespace: service.namespace,
         service: name,
@@ -217,8 +222,9 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
         search: args.search.clone().unwrap_or_default(),
         search_tail: None,
         resumes: false,
+        with_removed,
         // Otherwise a silent node is an error.
-        report_silent: !args.access && (args.follow || args.revision.is_some()),
+        report_silent: !args.access && (args.follow || args.revision.is_some() || with_removed),
         labels: args.selector.labels.iter().cloned().collect(),
     })
 }
@@ -226,19 +232,21 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
 /// Prints all lines, sorted by time, because the lines of several replicas arrive interleaved.
 async fn read(
     mut lines: LogStream,
-    search_tail: Option<u64>,
+    until_ns: u64,
+    tail: Option<u64>,
     print: impl FnMut(&v1::LogLine) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut all = Vec::new();
     let ended = loop {
         match next_line(&mut lines).await {
+            Ok(Some(line)) if line.unix_ns >= until_ns => {}
             Ok(Some(line)) => all.push(line),
             ended => break ended,
         }
     };
     // Print the received lines also if the stream broke.
     all.sort_by_key(|line| line.unix_ns);
-    if let Some(tail) = search_tail {
+    if let Some(tail) = tail {
         keep_last(&mut all, tail);
     }
     all.iter().try_for_each(print)?;

@@ -40,7 +40,7 @@ pub(super) async fn until_ended(client: &Client, keys: &[ServiceKey]) -> Result<
 }
 
 pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Code, Failure> {
-    let mut own = args::Logs { style: args.style, until: args.until, ..args.own };
+    let mut own = args::Logs { style: args.style, ..args.own };
     let named = std::mem::take(&mut own.targets);
     let is_own_spelling = own.replica.is_some()
         || named.iter().any(|target| target.slot.is_some() || target.namespace.is_some());

@@ -18,13 +18,9 @@ use super::{
     sources::{self, Kept, Source, source},
 };
 use crate::{
-    clock,
     control::chosen::{Unobserved, has_started},
     tasks::Subtasks,
 };
-
-/// Added to the age of `since_unix_ms`, which is a time of another clock.
-const CLOCK_MARGIN_MS: u64 = 60_000;
 
 pub(super) async fn follow_all(
     mut reader: Reader,
@@ -70,8 +66,8 @@ struct RemovedLogs {
 
 impl RemovedLogs {
     fn ask_new_nodes(&mut self, selection: &Selection, view: &View) {
-        let v1::LogsRequest { resumes, since_unix_ms, .. } = self.reader.request;
-        let within_ms = since_unix_ms.map(|since| clock::wall().0.saturating_sub(since) + CLOCK_MARGIN_MS);
+        let v1::LogsRequest { resumes, .. } = self.reader.request;
+        let within_ms = self.reader.period_ms();
         if selection.revision.is_none() && !(resumes && within_ms.is_some()) {
             return;
         }

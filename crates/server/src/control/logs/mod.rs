@@ -1,8 +1,8 @@
 //! Logs of several replicas in one stream.
 //!
-//! Without `follow`, the request selects its [`sources`] once: running replicas, or with a revision, a replica's id or
-//! `previous` also removed replicas whose logs a node keeps. If one of them cannot be read, the lines of the others
-//! still arrive, and its error ends the stream.
+//! Without `follow`, the request selects its [`sources`] once: running replicas, or with a revision, a replica's id,
+//! `previous` or `with_removed` also removed replicas whose logs a node keeps. If one of them cannot be read, the lines
+//! of the others still arrive, and its error ends the stream.
 //!
 //! With [`follow`], the stream continues with new lines and new replicas. On request, it names [`silent`] nodes.
 //!
@@ -35,13 +35,17 @@ impl Control {
         &self,
         asked: Authorized<v1::LogsRequest>,
     ) -> Result<Outbound<v1::LogLine>, Status> {
-        let request = asked.into_inner().without_search_tail();
+        let mut request = asked.into_inner().without_search_tail();
+        request.with_removed |= !request.search.is_empty() && !request.follow;
+        request.resumes |= request.with_removed;
         let selection = Selection::read(&request)?;
         let views = self.event_loop.views();
         // A stream that follows adds each node when it connects.
         let is_needed = |view: &View, node: &model::Node| {
             !request.follow
-                && (request.access || selection.chosen(view).iter().any(|it| it.is_on(view, node)))
+                && (request.access
+                    || request.with_removed
+                    || selection.chosen(view).iter().any(|it| it.is_on(view, node)))
         };
         let view = self.view_with_agents(is_needed).await?;
         let (to_user, outbound) = mpsc::channel(QUEUE);
@@ -61,7 +65,7 @@ impl Control {
             selection.check_to_follow(&view)?;
             spawn_stream(to_user, follow::follow_all(reader, selection, view));
         } else {
-            let sources = sources::find(&selection, previous, &view, &self.relays).await?;
+            let sources = sources::find(&selection, &reader, &view).await?;
             spawn_stream(to_user, read_all(reader, sources));
         }
         Ok(Box::pin(ReceiverStream::new(outbound)))

@@ -12,6 +12,9 @@ use tonic::Status;
 use super::sources::Source;
 use crate::agents::relay::Relays;
 
+/// Added to the age of `since_unix_ms`, which is a time of another clock.
+const CLOCK_MARGIN_MS: u64 = 60_000;
+
 #[derive(Clone)]
 pub(super) struct Reader {
     pub(super) relays: Relays,
@@ -26,6 +29,11 @@ pub(super) struct Reader {
 impl Reader {
     fn follows(&self) -> bool {
         self.request.follow && !self.request.previous
+    }
+
+    /// Returns the greatest age of the requested lines.
+    pub(super) fn period_ms(&self) -> Option<u64> {
+        self.request.since_unix_ms.map(|since| crate::clock::wall().0.saturating_sub(since) + CLOCK_MARGIN_MS)
     }
 
     /// Returns a reader whose request is that for the node of one replica.

@@ -19,14 +19,8 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
     if !request.report_silent {
         return;
     }
-    let message = |names| v1::LogLine { silent: Some(v1::SilentNodes { names }), ..Default::default() };
     if !request.follow {
-        let names = silent(selection, view, &relays);
-        if !names.is_empty() {
-            // The queue is still empty.
-            let _ = to_user.try_send(Ok(message(names)));
-        }
-        return;
+        return send(reader, silent(&request, selection, view, &relays));
     }
     // A weak sender lets the stream end with its last line.
     let (selection, to_user, mut reported) = (selection.clone(), to_user.downgrade(), Vec::new());
@@ -35,7 +29,7 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
             tokio::time::sleep(INTERVAL).await;
             let Some(to_user) = to_user.upgrade().filter(|to_user| !to_user.is_closed()) else { return };
             let view = views.borrow().clone();
-            let names = silent(&selection, &view, &relays);
+            let names = silent(&request, &selection, &view, &relays);
             if names != reported && to_user.send(Ok(message(names.clone()))).await.is_ok() {
                 reported = names;
             }
@@ -43,13 +37,25 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
     }));
 }
 
+/// Names nodes before the first line, if the request asks for that.
+pub(super) fn send(reader: &Reader, names: Vec<String>) {
+    if reader.request.report_silent && !names.is_empty() {
+        // The queue has no lines yet.
+        let _ = reader.to_user.try_send(Ok(message(names)));
+    }
+}
+
+fn message(names: Vec<String>) -> v1::LogLine {
+    v1::LogLine { silent: Some(v1::SilentNodes { names }), ..Default::default() }
+}
+
 /// Returns the sorted names of the nodes that do not answer and may have selected lines. Any node may keep the logs of
-/// removed replicas of a revision.
-fn silent(selection: &Selection, view: &View, relays: &Relays) -> Vec<String> {
+/// removed replicas.
+fn silent(request: &v1::LogsRequest, selection: &Selection, view: &View, relays: &Relays) -> Vec<String> {
     let chosen = selection.chosen(view);
-    let nodes: BTreeSet<NodeId> = match selection.revision {
-        Some(_) => view.state.nodes().map(|node| node.info.id).collect(),
-        None => chosen.iter().flat_map(|chosen| chosen.existing(view)).filter_map(|one| one.node).collect(),
+    let nodes: BTreeSet<NodeId> = match selection.revision.is_some() || request.with_removed {
+        true => view.state.nodes().map(|node| node.info.id).collect(),
+        false => chosen.iter().flat_map(|chosen| chosen.existing(view)).filter_map(|one| one.node).collect(),
     };
     let silent = nodes.into_iter().filter(|node| !relays.is_responsive(*node));
     let mut names: Vec<String> =

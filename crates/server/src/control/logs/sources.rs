@@ -8,7 +8,7 @@ use model::{EventKind, NodeId, ReplicaId, ServiceKey, Timestamp};
 use proto::v1::{self, open, relay_frame::Frame};
 use tonic::Status;
 
-use super::selection::Selection;
+use super::{reader::Reader, selection::Selection, silent};
 use crate::{
     agents::relay::Relays,
     control::chosen::{Chosen, Unobserved, has_started},
@@ -44,16 +44,16 @@ struct Listed {
 }
 
 /// The logs that a request without `follow` selects.
-pub(super) async fn find(
-    selection: &Selection,
-    previous: bool,
-    view: &View,
-    relays: &Relays,
-) -> Result<Vec<Source>, Status> {
+pub(super) async fn find(selection: &Selection, reader: &Reader, view: &View) -> Result<Vec<Source>, Status> {
+    let Reader { request, relays, .. } = reader;
     let chosen = selection.chosen(view);
+    let previous = request.previous;
     if !previous && selection.revision.is_none() && !chosen.iter().any(|chosen| is_removed(chosen, view)) {
         selection.check(view)?;
-        return Ok(running(&chosen, selection, view));
+        return Ok(match request.with_removed {
+            true => all(&chosen, selection, view, &removed_in_period(selection, reader, view).await),
+            false => running(&chosen, selection, view),
+        });
     }
     let located = locate_removed(&chosen, view, relays).filter(|_| selection.revision.is_none());
     let mut listed = match located {
@@ -85,12 +85,24 @@ pub(super) async fn find(
     Ok(found)
 }
 
+/// Returns the logs of removed replicas that can have lines of the requested period. Reports the nodes that fail to list
+/// theirs; [`silent::report`] has named those that do not answer at all.
+async fn removed_in_period(selection: &Selection, reader: &Reader, view: &View) -> Vec<Kept> {
+    let nodes = Vec::from_iter(view.state.nodes().filter(|node| reader.relays.is_responsive(node.info.id)));
+    let within_ms = reader.period_ms();
+    let lists = nodes.iter().map(|node| removed_on(node.info.id, selection, within_ms, view, &reader.relays));
+    let lists = join_all(Vec::from_iter(lists)).await;
+    let failed = nodes.iter().zip(&lists).filter(|(_, list)| list.is_err());
+    silent::send(reader, failed.map(|(node, _)| node.info.name.to_string()).collect());
+    lists.into_iter().flatten().flatten().collect()
+}
+
 /// Returns whether a replica is selected by its id, and does not exist.
 pub(super) fn is_removed(chosen: &Chosen, view: &View) -> bool {
     chosen.replica_id().is_some_and(|id| chosen.existing(view).is_empty() && view.state.replica(id).is_none())
 }
 
-/// Returns the logs of removed replicas on one node that a stream with `follow` includes. With `within_ms`, only
+/// Returns the logs of removed replicas on one node that a stream includes. With `within_ms`, only
 /// replicas that ended so recently count.
 pub(super) async fn removed_on(
     node: NodeId,
