@@ -135,7 +135,7 @@ pub use outbox::{DeliveryFailure, DeployCursor, Notice, NoticeEvent, Notificatio
 pub use placement::{NodeLoss, OnPartition, PlacementRules};
 pub use platform::{Platform, PlatformError, Platforms};
 pub use probe::{CheckTiming, CheckTimings, Health, Probe, ProbeAction};
-pub use problem::{Problem, ProblemKind, ProblemLogs, Subject};
+pub use problem::{FailingRoute, Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,
     Responses, RouteSample,

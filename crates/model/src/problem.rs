@@ -7,6 +7,7 @@ use std::fmt;
 
 use crate::{
     Name, ReceiverKey, ReplicaId, RevisionNumber, RunNumber, ServiceKey, Severity, Timestamp, VolumeKey,
+    listing::first_few,
 };
 
 /// One cause, together with its consequences.
@@ -26,6 +27,15 @@ pub struct Problem {
     /// The services and jobs that suffer from the problem of another object, sorted. They have no problem of
     /// their own for it.
     pub affected: Vec<ServiceKey>,
+    /// The routes whose visitors get errors because of it, sorted. They have no problem of their own either.
+    pub failing_routes: Vec<FailingRoute>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FailingRoute {
+    pub service: ServiceKey,
+    /// See [`crate::Route::name`].
+    pub name: String,
 }
 
 impl Problem {
@@ -37,7 +47,35 @@ impl Problem {
         reason: String,
         command: String,
     ) -> Problem {
-        Problem { kind, severity, subject, reason, since: None, command, logs: None, affected: Vec::new() }
+        Problem {
+            kind,
+            severity,
+            subject,
+            reason,
+            since: None,
+            command,
+            logs: None,
+            affected: Vec::new(),
+            failing_routes: Vec::new(),
+        }
+    }
+
+    /// Returns the first failing routes in words; `None` if visitors are not known to suffer.
+    fn outage(&self) -> Option<String> {
+        let names = self.failing_routes.iter().map(|route| &route.name);
+        (!self.failing_routes.is_empty()).then(|| first_few(names, 3))
+    }
+
+    /// Returns a heading that begins with the effect on visitors: `Requests to shop.test fail: Node lost`.
+    pub fn title(&self) -> String {
+        let cause = self.kind.title();
+        self.outage().map_or(cause.to_owned(), |routes| format!("Requests to {routes} fail: {cause}"))
+    }
+
+    /// Returns the effect on visitors and the reason, for places without the title.
+    pub fn summary(&self) -> String {
+        let reason = &self.reason;
+        self.outage().map_or(reason.clone(), |routes| format!("requests to {routes} fail; {reason}"))
     }
 
     /// Returns a text that is unique among the problems of one moment, and stays the same while the problem lasts:
@@ -85,7 +123,8 @@ impl Problem {
             _ => self.reason.clone(),
         };
         let affected = self.affected.iter().filter(|key| is_meant(&key.namespace)).cloned().collect();
-        Some(Problem { reason, affected, ..self.clone() })
+        let routes = self.failing_routes.iter().filter(|route| is_meant(&route.service.namespace));
+        Some(Problem { reason, affected, failing_routes: routes.cloned().collect(), ..self.clone() })
     }
 }
 

@@ -4,15 +4,17 @@ use std::{collections::BTreeMap, path::Path};
 
 use manager::View;
 use model::{
-    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind,
-    Replica, Scheduling, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage,
-    listing::first_few, schedule::utc,
+    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Mode, Name, Node, NodeId, Problem, ProblemKind,
+    Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, listing::first_few,
+    schedule::utc,
 };
 
 use super::critical_if;
 
 /// The silence after which a host is a problem. A restart or a change of the leader takes less.
 pub const LOST_AFTER: Millis = Millis::from_secs(10);
+/// The time after which a quorum at risk is critical, because its loss could not be announced. A reboot takes less.
+const TOLERATED_RISK: Millis = Millis::from_secs(600);
 /// The free space below which a disk counts as full.
 const FULL_DISK: Bytes = Bytes(128 << 20);
 const FULL_INODES: u64 = 1_000;
@@ -46,8 +48,6 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
         if !is_down && now.since(report.since) < LOST_AFTER {
             return None;
         }
-        let is_drained = matches!(node.scheduling, Scheduling::Draining { .. })
-            && view.state.replicas_on(node.info.id).next().is_none();
         let cause =
             node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
         let mut reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
@@ -56,9 +56,35 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
                 &format!("; if it is lost for good, run `wharf backup recover-host {}`", node.info.name);
         }
         let since = Some(node.down_since.map_or(report.since, |down| down.min(report.since)));
-        Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, critical_if(!is_drained), reason) })
+        Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, Severity::Critical, reason) })
     };
     view.state.nodes().filter_map(|node| Some((node.info.id, lost(node)?))).collect()
+}
+
+/// Whether a service that should answer is known to have no ready replica, apart from those on lost nodes.
+pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool {
+    let may_serve = |replica: &Replica| {
+        let Some(node) = replica.node.and_then(|node| view.state.node(node)) else { return false };
+        match view.observed.node(node.info.id).filter(|report| report.unreachable_reason.is_some()) {
+            Some(silent) => node.down_since.is_none() && now.since(silent.since) < LOST_AFTER,
+            None => view.observed.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some()),
+        }
+    };
+    let is_wanted = view.state.service(service).is_some_and(|it| {
+        !it.spec.is_job()
+            && it.spent_slots().is_empty()
+            && it.halt().is_none()
+            && (it.spec.replicas > 0 || it.spec.mode == Mode::Global)
+    });
+    is_wanted && !view.state.replicas_of(service).any(|replica| may_serve(replica))
+}
+
+/// Makes the loss of a node a warning if all its services still work, so that it cannot be mistaken for an outage.
+pub(super) fn rate_losses(view: &View, problems: &mut [Problem], now: Timestamp) {
+    for lost in problems.iter_mut().filter(|problem| problem.kind == ProblemKind::NodeLost) {
+        let stops_service = lost.affected.iter().any(|service| is_out(view, service, now));
+        lost.severity = critical_if(stops_service || !lost.failing_routes.is_empty());
+    }
 }
 
 fn expired(end: Timestamp) -> String {
@@ -101,9 +127,9 @@ pub(super) fn lost_servers(
     let is_at_risk = reachable <= voters.len() / 2 + 1;
     let problem = |(member, silence): (&std::sync::Arc<Member>, Millis)| {
         let mut reason = "the server does not answer the leader".to_owned();
-        let (mut kind, mut severity) = (ProblemKind::ServerLost, Severity::Warning);
+        let mut kind = ProblemKind::ServerLost;
         if is_at_risk && voters.contains(&member.id.0) {
-            (kind, severity) = (ProblemKind::QuorumAtRisk, Severity::Critical);
+            kind = ProblemKind::QuorumAtRisk;
             let total = voters.len();
             reason += &format!(
                 ", so the quorum is at risk: {reachable} of {total} voters are left, and no other may fail"
@@ -112,6 +138,7 @@ pub(super) fn lost_servers(
         let (subject, command) =
             (Subject::Server(member.name.to_string()), "wharf cluster status".to_owned());
         let since = Some(Timestamp(now.0.saturating_sub(silence.0)));
+        let severity = critical_if(kind == ProblemKind::QuorumAtRisk && silence >= TOLERATED_RISK);
         Problem { since, ..Problem::new(kind, severity, subject, reason, command) }
     };
     lost.into_iter().map(problem).collect()

@@ -68,6 +68,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(others);
     let mut all = all.collect();
     requests::add(view, &mut all, now);
+    hosts::rate_losses(view, &mut all, now);
     // These explain no failed requests.
     all.extend(
         backups::problems(view, data_planner::Now { cluster: now, wall })
@@ -86,6 +87,7 @@ fn merged(all: impl Iterator<Item = Problem>) -> Vec<Problem> {
             first.reason = format!("{}; {}", first.reason, next.reason);
             first.severity = first.severity.max(next.severity);
             first.affected.extend_from_slice(&next.affected);
+            first.failing_routes.extend_from_slice(&next.failing_routes);
         };
         by_id.entry(next.id()).and_modify(join).or_insert(next);
     }
@@ -93,8 +95,11 @@ fn merged(all: impl Iterator<Item = Problem>) -> Vec<Problem> {
     for problem in &mut problems {
         problem.affected.sort();
         problem.affected.dedup();
+        problem.failing_routes.sort();
+        problem.failing_routes.dedup();
     }
-    problems.sort_by_key(|problem| (Reverse(problem.severity), problem.kind));
+    problems
+        .sort_by_key(|problem| (Reverse(problem.severity), problem.failing_routes.is_empty(), problem.kind));
     problems
 }
 

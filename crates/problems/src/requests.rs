@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use manager::View;
 use model::{
-    EventKind, Millis, Mode, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase, Route, Service,
-    Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
+    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase,
+    Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ErrorPeriod;
 
-use crate::{access::closed_login, routes::closed_port, symptoms};
+use crate::{access::closed_login, hosts::is_out, routes::closed_port, symptoms};
 
 /// The time before the errors in which a deploy or a failure is named as their possible cause.
 const LEAD: Millis = Millis::from_secs(900);
@@ -39,11 +39,33 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
                 _ => it.is_about(&service.key) || service.dependencies().any(|key| it.is_about(&key)),
             };
             match problems[..known].iter_mut().find(explains) {
-                Some(cause) if cause.is_about(&service.key) => {}
-                Some(cause) => cause.affected.push(service.key.clone()),
+                Some(cause) => absorb(cause, service, problem.subject),
                 None => problems.push(problem),
             }
         }
+        // A quiet site has too few requests to show that nothing can answer them.
+        if !service.spec.routes.is_empty()
+            && is_out(view, &service.key, now)
+            && let Some(cause) = problems[..known]
+                .iter_mut()
+                .find(|it| it.severity == Severity::Critical && it.is_about(&service.key))
+        {
+            for route in service.spec.routes.iter().filter(|route| route.redirect.is_none()) {
+                absorb(cause, service, Subject::Route { service: service.key.clone(), name: route.name() });
+            }
+        }
+    }
+}
+
+/// Makes the failure of a route or a published port a part of its cause.
+fn absorb(cause: &mut Problem, service: &Service, failing: Subject) {
+    if !cause.is_about(&service.key) {
+        cause.affected.push(service.key.clone());
+    }
+    if cause.subject != failing
+        && let Subject::Route { service, name } = failing
+    {
+        cause.failing_routes.push(FailingRoute { service, name });
     }
 }
 

@@ -1,6 +1,8 @@
 //! Conversions of problems. Kinds and subjects of newer servers decode to general ones, so that clients still show them.
 
-use model::{Problem, ProblemKind, ProblemLogs, ReplicaId, RevisionNumber, RunNumber, Subject, Timestamp};
+use model::{
+    FailingRoute, Problem, ProblemKind, ProblemLogs, ReplicaId, RevisionNumber, RunNumber, Subject, Timestamp,
+};
 
 use crate::{
     field, table,
@@ -23,6 +25,12 @@ table::conversions! {
         command: same,
         logs: optional,
         affected: list,
+        failing_routes: list,
+    }
+
+    FailingRoute as v1::problem::NamedRoute {
+        service: required,
+        name: same,
     }
 }
 

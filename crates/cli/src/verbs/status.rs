@@ -65,7 +65,7 @@ async fn completed(client: &mut Client, namespace: Option<&Name>) -> Result<Over
 /// Returns a paragraph for each problem: a heading, the reason and the command.
 fn blocks(problems: &[Problem], clock: &Clock) -> String {
     let block = |problem: &Problem| {
-        let heading = format!("{}: {}", problem.severity.as_str(), problem.kind.title());
+        let heading = format!("{}: {}", problem.severity.as_str(), printable(&one_line(&problem.title())));
         let heading = match problem.severity {
             Severity::Critical => heading.red().bold().to_string(),
             Severity::Warning => heading.yellow().bold().to_string(),
@@ -86,9 +86,9 @@ fn table(problems: &[Problem], clock: &Clock, width: Width) -> String {
     let headings =
         width.columns(&["KIND", "NAMESPACE", "NAME", "PROBLEM", "COMMAND"], &["SEVERITY", "TYPE", "AGE"]);
     let row = |problem: &Problem| {
-        let Problem { subject, reason, command, .. } = problem;
+        let Problem { subject, command, .. } = problem;
         let (namespace, reason) =
-            (display::or_dash(subject.namespace()), format!("{reason}{}", affected(problem)));
+            (display::or_dash(subject.namespace()), problem.summary() + &affected(problem));
         let normal = vec![subject.noun().to_owned(), namespace, subject.name(), reason, command.clone()];
         width.cells(normal, || {
             let age = display::or_dash(problem.since.map(|since| clock.age(since)));

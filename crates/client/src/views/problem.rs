@@ -10,7 +10,7 @@ pub struct Problem {
     /// The kind of the object that has the problem: `service`, `node`.
     pub kind: &'static str,
     pub metadata: Metadata,
-    /// The reason in words.
+    /// The effect on visitors and the reason, in words.
     pub problem: String,
     /// The kind of the problem: `crash-loop`.
     pub r#type: &'static str,
@@ -30,7 +30,7 @@ pub fn problem(found: &model::Problem) -> Problem {
             Some(namespace) => Metadata::new(&name, namespace),
             None => Metadata::without_namespace(&name),
         },
-        problem: found.reason.clone(),
+        problem: found.summary(),
         r#type: found.kind.as_str(),
         severity: found.severity.as_str(),
         id: found.id(),

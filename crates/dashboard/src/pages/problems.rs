@@ -32,12 +32,15 @@ fn item(problem: &Problem, now: Timestamp) -> Markup {
         li.(tone(problem.severity).class()) id={ "problem-" (assets::hash(&problem.id())) } {
             div {
                 p.title {
+                    @if !problem.failing_routes.is_empty() {
+                        (widgets::badge(Tone::Bad, model::ProblemKind::RequestsFail.title()))
+                    }
                     (badge(problem))
                     span.unseen { " (" (problem.severity.as_str()) ") " }
                     @if let Some(url) = &page { a.name href=(url) { (subject) } } @else { strong { (subject) } }
                     @if let Some(since) = problem.since { span.muted { (widgets::age(since, now)) } }
                 }
-                p.long { (widgets::message(&problem.reason)) }
+                p.long { (widgets::message(&problem.summary())) }
                 @if !problem.affected.is_empty() {
                     p { "Affects " (widgets::service_links(problem.affected.iter().cloned())) }
                 }

@@ -98,7 +98,7 @@ impl Cluster {
         for problem in &found.problems {
             let (id, kind, severity) = (problem.id(), problem.kind.as_str(), problem.severity.as_str());
             let affected: String = problem.affected.iter().map(|key| format!(" [{key}]")).collect();
-            self.printer.say(format!("{id}: {severity} {kind}: {}{affected}", problem.reason));
+            self.printer.say(format!("{id}: {severity} {kind}: {}{affected}", problem.summary()));
         }
         if !found.is_complete {
             self.printer.say("(incomplete)".to_owned());

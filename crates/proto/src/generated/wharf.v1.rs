@@ -7957,6 +7957,9 @@ pub struct Problem {
     /// The services and jobs that suffer from the problem of a node, proxy or volume.
     #[prost(message, repeated, tag = "15")]
     pub affected: ::prost::alloc::vec::Vec<ServiceKey>,
+    /// The routes whose visitors get errors because of the problem.
+    #[prost(message, repeated, tag = "17")]
+    pub failing_routes: ::prost::alloc::vec::Vec<problem::NamedRoute>,
     /// Absent: the cluster.
     #[prost(oneof = "problem::Subject", tags = "3, 4, 5, 6, 7, 8, 9, 10, 16")]
     pub subject: ::core::option::Option<problem::Subject>,
