@@ -51,6 +51,8 @@ pub struct Notice {
     pub command: String,
     /// The user who made the deploy.
     pub author: Option<Author>,
+    /// The names of the first [`crate::Problem::failing_routes`]. For an open problem, all that were announced.
+    pub failing_routes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -33,5 +33,6 @@ pub fn problem(id: &str) -> Notice {
         text: "exit code 1".to_owned(),
         command: format!("wharf logs shop/{name}"),
         author: None,
+        failing_routes: Vec::new(),
     }
 }

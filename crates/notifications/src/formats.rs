@@ -125,7 +125,8 @@ fn webhook(receiver: &Receiver, message: &Notification) -> Value {
 }
 
 fn notice_as_json(notice: &Notice) -> Value {
-    let Notice { event, problem, kind, severity, subject, service, text, command, author } = notice;
+    let Notice { event, problem, kind, severity, subject, service, text, command, author, failing_routes: _ } =
+        notice;
     let event = match event {
         NoticeEvent::Began => "problem.began",
         NoticeEvent::Ended => "problem.ended",

@@ -19,10 +19,14 @@ use super::text::one_line;
 
 /// The time for which a problem has to last.
 const SETTLE: Millis = Millis::from_secs(3);
+/// The same for failing replicas that have become critical. Their severity changes with each restart.
+const SETTLE_FLUCTUATING: Millis = Millis::from_secs(15);
 /// The time for which a problem has to be absent.
 const QUIET: Millis = Millis::from_secs(15);
 /// The same for a problem that has returned within `RELAPSE_WINDOW` after its end.
 const QUIET_AFTER_RELAPSE: Millis = Millis::from_secs(600);
+/// The time without failing requests after which further ones are a new outage, also if their problem is still open.
+const BETWEEN_OUTAGES: Millis = Millis::from_secs(60);
 const RELAPSE_WINDOW: Millis = Millis::from_secs(1_800);
 /// The longest time for which a problem waits for the result of a rollout.
 const MAX_HOLD: Millis = Millis::from_secs(900);
@@ -32,6 +36,8 @@ const MAX_GATHER: Millis = Millis::from_secs(20);
 
 /// Limits of an outbox. Further problems wait for room.
 const MAX_OPEN: usize = 1_000;
+/// Further failing routes of one problem cause no message.
+pub(super) const MAX_ROUTES: usize = 10;
 const MAX_OPEN_TEXT_BYTES: usize = 160;
 const MAX_QUEUED_MESSAGES: usize = 20;
 const MAX_QUEUED_NOTICES: usize = 100;
@@ -81,6 +87,8 @@ pub(super) struct Memory {
     ended_at: BTreeMap<String, Timestamp>,
     /// The open problems that began soon after their previous end.
     relapsed: BTreeSet<String>,
+    /// For open problems: the last time of the outage that the receiver knows.
+    outage_until: BTreeMap<String, Timestamp>,
     gathering: Option<Gathering>,
 }
 
@@ -102,12 +110,9 @@ pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (
     }
     memory.record(&begun, &ended, facts.now);
     let closed: BTreeSet<&str> = begun.iter().chain(&ended).map(|it| identity(&it.problem)).collect();
+    let opened = Vec::from_iter(begun.iter().map(|notice| as_open(notice, outbox)));
     outbox.open.retain(|open| !closed.contains(identity(&open.problem)));
-    outbox.open.extend(begun.iter().map(|notice| Notice {
-        text: one_line(&notice.text, MAX_OPEN_TEXT_BYTES),
-        author: None,
-        ..notice.clone()
-    }));
+    outbox.open.extend(opened);
     if let Some((cursor, _)) = facts.deploys.last() {
         outbox.deploys = Some(cursor.clone());
     }
@@ -118,17 +123,37 @@ pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (
     outbox.queue.push(Notification { id, at, notices, omitted });
 }
 
-/// Whether a problem needs a second message. The outbox keeps the highest severity, so there is no third one.
-fn is_worse(notice: &Notice, announced: &Notice) -> bool {
-    // Their severity changes with each restart of a failing replica.
-    let fluctuates = matches!(
+/// Whether routes fail that the receiver has not been told about.
+fn has_spread(notice: &Notice, announced: &Notice) -> bool {
+    announced.failing_routes.len() < MAX_ROUTES
+        && notice.failing_routes.iter().any(|route| !announced.failing_routes.contains(route))
+}
+
+fn fluctuates(notice: &Notice) -> bool {
+    matches!(
         ProblemKind::named(&notice.kind),
         ProblemKind::CrashLoop
             | ProblemKind::OutOfMemory
             | ProblemKind::NotReady
             | ProblemKind::RolloutFailed
-    );
-    notice.severity > announced.severity && !fluctuates
+    )
+}
+
+fn is_outage(notice: &Notice) -> bool {
+    !notice.failing_routes.is_empty() || notice.kind == ProblemKind::RequestsFail.as_str()
+}
+
+/// Returns the notice that the outbox keeps while a problem lasts. It has all announced routes, so that a problem that
+/// alternates between them has no further message.
+fn as_open(notice: &Notice, outbox: &Outbox) -> Notice {
+    let earlier = outbox.open.iter().filter(|open| open.problem == notice.problem);
+    let routes = BTreeSet::from_iter(earlier.chain([notice]).flat_map(|it| &it.failing_routes));
+    Notice {
+        text: one_line(&notice.text, MAX_OPEN_TEXT_BYTES),
+        author: None,
+        failing_routes: routes.into_iter().take(MAX_ROUTES).cloned().collect(),
+        ..notice.clone()
+    }
 }
 
 fn end_of(open: &Notice, facts: &Facts<'_>) -> Notice {
@@ -147,24 +172,43 @@ impl Memory {
         let mut begun = Vec::new();
         for (notice, interest) in &facts.problems {
             let announced = open.get(notice.problem.as_str());
-            if announced.is_some_and(|announced| !is_worse(notice, announced)) {
-                continue;
-            }
+            let change = match announced {
+                None => "",
+                Some(announced) if notice.severity > announced.severity => "now critical: ",
+                Some(announced) if has_spread(notice, announced) => "now worse: ",
+                Some(_) if self.is_further_outage(notice, facts.now) => "again: ",
+                Some(_) => continue,
+            };
             let known = known.get(&notice.problem);
             let (delay, notice) = match (interest, known) {
+                (Interest::Wanted, _) if announced.is_some() && fluctuates(notice) => {
+                    (SETTLE_FLUCTUATING, &**notice)
+                }
                 (Interest::Wanted, _) => (SETTLE, &**notice),
                 (Interest::AfterRollout, _) => (MAX_HOLD, &**notice),
-                (Interest::Elsewhere, Some((_, earlier))) => (SETTLE, earlier),
-                (Interest::Elsewhere, None) | (Interest::Unwanted, _) => continue,
+                (Interest::Elsewhere, Some((_, earlier))) if announced.is_none() => (SETTLE, earlier),
+                (Interest::Elsewhere | Interest::Unwanted, _) => continue,
             };
             let since = known.map_or(facts.now, |(since, _)| *since);
             self.waiting.insert(notice.problem.clone(), (since, notice.clone()));
             if facts.now.since(since) >= delay && open.len() + begun.len() < MAX_OPEN {
-                let change = if announced.is_some() { "now critical: " } else { "" };
                 begun.push(Notice { text: format!("{change}{}", notice.text), ..notice.clone() });
             }
         }
         begun
+    }
+
+    /// Whether the requests of an open problem fail again after they have worked. Notes that an outage continues.
+    fn is_further_outage(&mut self, notice: &Notice, now: Timestamp) -> bool {
+        if !is_outage(notice) {
+            return false;
+        }
+        let until = self.outage_until.entry(notice.problem.clone()).or_insert(now);
+        let is_further = now.since(*until) >= BETWEEN_OUTAGES;
+        if !is_further {
+            *until = now;
+        }
+        is_further
     }
 
     fn ended(&mut self, outbox: &Outbox, facts: &Facts<'_>, begun: &[Notice]) -> Vec<Notice> {
@@ -207,6 +251,9 @@ impl Memory {
 
     fn record(&mut self, begun: &[Notice], ended: &[Notice], now: Timestamp) {
         self.gathering = None;
+        for notice in begun.iter().chain(ended) {
+            self.outage_until.remove(&notice.problem);
+        }
         self.ended_at.retain(|_, at| now.since(*at) < RELAPSE_WINDOW);
         let relapsed = begun.iter().filter(|notice| self.ended_at.contains_key(&notice.problem));
         self.relapsed.extend(relapsed.map(|notice| notice.problem.clone()));

@@ -5,14 +5,14 @@
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use model::{
-    Author, DeployCursor, EventKind, Notice, NoticeEvent, Problem, ProblemKind, Receiver, RevisionNumber,
-    RolloutPhase, Service, ServiceKey, Subject, Timestamp,
+    Author, DeployCursor, EventKind, FeatureLevel, Notice, NoticeEvent, Problem, ProblemKind, Receiver,
+    RevisionNumber, RolloutPhase, Service, ServiceKey, Subject, Timestamp,
 };
 use problems::Findings;
 use store::{Observations, State};
 
 use super::{
-    plan::{Interest, OCCURRENCE},
+    plan::{Interest, MAX_ROUTES, OCCURRENCE},
     text::one_line,
 };
 
@@ -166,6 +166,7 @@ impl Survey {
             text: one_line(&text, MAX_REASON_BYTES),
             command: format!("wharf rollout history {key}"),
             author: author(&self.state, key, to),
+            failing_routes: Vec::new(),
         }
     }
 }
@@ -195,6 +196,7 @@ fn notice(state: &State, problem: &Problem) -> Notice {
     let service = problem.subject.service();
     let deployed = service.filter(|_| problem.kind == ProblemKind::RolloutFailed);
     let failed = deployed.and_then(|key| Some((key, state.service(key)?.rollout.to)));
+    let routes = problem.failing_routes.iter().filter(|_| state.level() >= FeatureLevel::REPAIRS);
     Notice {
         event: NoticeEvent::Began,
         problem: match failed {
@@ -205,9 +207,10 @@ fn notice(state: &State, problem: &Problem) -> Notice {
         severity: Some(problem.severity),
         subject: one_line(&problem.subject.to_string(), MAX_NAME_BYTES),
         service: service.cloned(),
-        text: one_line(&problem.reason, MAX_REASON_BYTES) + &affected(problem),
+        text: one_line(&problem.summary(), MAX_REASON_BYTES) + &affected(problem),
         command: one_line(&problem.command, MAX_NAME_BYTES),
         author: failed.and_then(|(key, revision)| author(state, key, revision)),
+        failing_routes: routes.take(MAX_ROUTES).map(|route| one_line(&route.name, MAX_NAME_BYTES)).collect(),
     }
 }
 

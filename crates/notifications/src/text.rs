@@ -3,7 +3,9 @@
 //! A message is a headline and details. The headline contains only characters that no chat service interprets. The
 //! details quote users and their programs, so each format has to keep them from being interpreted.
 
-use model::{Author, Notice, NoticeEvent, Notification, ProblemKind, Receiver};
+use std::collections::BTreeSet;
+
+use model::{Author, Notice, NoticeEvent, Notification, ProblemKind, Receiver, listing::first_few};
 
 const MAX_HEADLINE_CHARS: usize = 150;
 /// Longer links are left out, because they would displace the details.
@@ -40,6 +42,12 @@ pub(super) fn headline(message: &Notification) -> String {
             ];
             counts.into_iter().flatten().collect::<Vec<_>>().join(", ")
         }
+    };
+    let begun = message.notices.iter().filter(|notice| notice.event == NoticeEvent::Began);
+    let routes = BTreeSet::from_iter(begun.flat_map(|notice| &notice.failing_routes));
+    let words = match routes.is_empty() {
+        true => words,
+        false => format!("requests to {} fail: {words}", first_few(routes, 2)),
     };
     let plain = |c: char| if c.is_ascii_alphanumeric() || " .,:/-".contains(c) { c } else { '?' };
     format!("wharf: {words}").chars().map(plain).take(MAX_HEADLINE_CHARS).collect()

@@ -42,5 +42,6 @@ table::conversions! {
         text: same,
         command: same,
         author: optional,
+        failing_routes: same,
     }
 }

@@ -14,6 +14,8 @@ struct Script {
     is_in_doubt: bool,
     /// The kind and the severity of all problems.
     trouble: (ProblemKind, Severity),
+    /// The routes that fail because of them.
+    routes: &'static [&'static str],
     /// The service of a deploy that is not announced yet.
     deployed: Option<&'static str>,
 }
@@ -23,7 +25,7 @@ impl Script {
         let outbox = Outbox::new(receiver(ReceiverFormat::Slack).key);
         let (memory, now) = (Memory::default(), Timestamp(0));
         let (interest, trouble) = (Interest::Wanted, (ProblemKind::CrashLoop, Severity::Critical));
-        Script { outbox, memory, now, interest, is_in_doubt: false, trouble, deployed: None }
+        Script { outbox, memory, now, interest, is_in_doubt: false, trouble, routes: &[], deployed: None }
     }
 
     /// The reasons of the problems change every second.
@@ -34,7 +36,13 @@ impl Script {
             let deploy = self.deployed.filter(|_| self.outbox.deploys.is_none());
             let deploy = deploy.map(|name| Notice { event: NoticeEvent::Deployed, ..problem(name) });
             let text = format!("second {}", self.now.0 / 1_000);
-            let notice = |id| Notice { kind: kind.to_owned(), severity, text: text.clone(), ..problem(id) };
+            let notice = |id| Notice {
+                kind: kind.to_owned(),
+                severity,
+                text: text.clone(),
+                failing_routes: self.routes.iter().map(ToString::to_string).collect(),
+                ..problem(id)
+            };
             let facts = Facts {
                 now: self.now,
                 problems: problems.iter().map(|id| (Cow::Owned(notice(id)), self.interest)).collect(),
@@ -137,17 +145,46 @@ fn a_problem_that_concerned_a_namespace_for_a_moment_is_announced_with_the_text_
 }
 
 #[test]
-fn a_warning_that_becomes_critical_has_one_further_message_unless_replicas_fail() {
-    for (kind, expected) in
-        [(ProblemKind::DiskFull, &["+a", "+a", "-a"][..]), (ProblemKind::CrashLoop, &["+a", "-a"])]
-    {
+fn a_warning_that_becomes_critical_has_one_further_message_unless_a_replica_merely_restarts() {
+    for (kind, seconds, expected) in [
+        (ProblemKind::DiskFull, 10, &["+a", "+a", "-a"][..]),
+        (ProblemKind::CrashLoop, 10, &["+a", "-a"]),
+        (ProblemKind::CrashLoop, 30, &["+a", "+a", "-a"]),
+    ] {
         let mut script = Script::new();
         for severity in [Severity::Warning, Severity::Critical].repeat(3) {
             script.trouble = (kind, severity);
-            script.pass(30, &["a"]).memory = Memory::default();
+            script.pass(seconds, &["a"]).memory = Memory::default();
         }
         assert_eq!(script.pass(30, &[]).deliver(), expected);
     }
+}
+
+#[test]
+fn each_further_route_that_fails_has_one_message() {
+    let mut script = Script::new();
+    for (routes, messages) in [(&[][..], 1), (&["a.test"], 1), (&["b.test"], 1), (&["a.test"], 0), (&[], 0)] {
+        script.routes = routes;
+        assert_eq!(script.pass(30, &["a"]).deliver().len(), messages, "{routes:?}");
+    }
+}
+
+#[test]
+fn the_outage_of_another_namespace_causes_no_further_message() {
+    let mut script = Script::new();
+    script.pass(1, &["a"]);
+    (script.interest, script.routes) = (Interest::Elsewhere, &["other.test"]);
+    assert_eq!(script.pass(60, &["a"]).deliver(), ["+a"]);
+}
+
+#[test]
+fn a_further_outage_has_a_message_while_its_problem_is_damped() {
+    let mut script = Script::new();
+    script.trouble.0 = ProblemKind::RequestsFail;
+    for pause in [120, 120, 30, 700] {
+        script.pass(200, &["web"]).pass(pause, &[]);
+    }
+    assert_eq!(script.deliver(), ["+web", "-web", "+web", "+web", "-web"]);
 }
 
 #[test]

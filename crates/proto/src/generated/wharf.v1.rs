@@ -6183,6 +6183,9 @@ pub struct Notice {
     pub command: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "9")]
     pub author: ::core::option::Option<Author>,
+    /// Since feature level 23.
+    #[prost(string, repeated, tag = "10")]
+    pub failing_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -9,6 +9,7 @@ use store::{Command, Objects, State};
 fn outbox() -> Outbox {
     let service = ServiceKey { namespace: "shop".parse().unwrap(), name: "web".parse().unwrap() };
     let began = Notice {
+        failing_routes: Vec::new(),
         event: NoticeEvent::Began,
         problem: "an identity".into(),
         kind: "a kind".into(),

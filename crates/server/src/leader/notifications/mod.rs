@@ -79,6 +79,7 @@ impl Notifier {
             text: "This is a test. Messages about problems will arrive here.".to_owned(),
             command: "wharf status".to_owned(),
             author: None,
+            failing_routes: Vec::new(),
         };
         let message = new_message(vec![notice]).map_err(|error| format!("no random numbers: {error}"))?;
         let state = self.event_loop.local_view().state;
