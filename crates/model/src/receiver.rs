@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Millis, Name, SecretText, Severity, Timestamp};
+use crate::{FeatureLevel, Millis, Name, SecretText, Severity, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReceiverKey {
@@ -49,6 +49,9 @@ pub enum ReceiverFormat {
     },
     Slack,
     Discord,
+    /// The address is that of the method `sendMessage`, with the chat in its query.
+    Telegram,
+    Teams,
     Ntfy {
         /// The bearer token for a protected topic.
         token: Option<SecretText>,
@@ -60,11 +63,24 @@ pub enum ReceiverFormat {
 }
 
 impl ReceiverFormat {
+    pub fn needs(&self) -> FeatureLevel {
+        match self {
+            ReceiverFormat::Telegram | ReceiverFormat::Teams => FeatureLevel::REPAIRS,
+            ReceiverFormat::Webhook { .. }
+            | ReceiverFormat::Slack
+            | ReceiverFormat::Discord
+            | ReceiverFormat::Ntfy { .. }
+            | ReceiverFormat::Ping { .. } => FeatureLevel::NOTIFICATIONS,
+        }
+    }
+
     pub fn as_str(&self) -> &'static str {
         match self {
             ReceiverFormat::Webhook { .. } => "webhook",
             ReceiverFormat::Slack => "slack",
             ReceiverFormat::Discord => "discord",
+            ReceiverFormat::Telegram => "telegram",
+            ReceiverFormat::Teams => "teams",
             ReceiverFormat::Ntfy { .. } => "ntfy",
             ReceiverFormat::Ping { .. } => "ping",
         }

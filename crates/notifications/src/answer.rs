@@ -97,7 +97,11 @@ fn quotable(receiver: &Receiver, body: &[u8]) -> Option<String> {
     let secret = match &receiver.format {
         ReceiverFormat::Webhook { signing_secret } => Some(signing_secret),
         ReceiverFormat::Ntfy { token } => token.as_ref(),
-        ReceiverFormat::Slack | ReceiverFormat::Discord | ReceiverFormat::Ping { .. } => None,
+        ReceiverFormat::Slack
+        | ReceiverFormat::Discord
+        | ReceiverFormat::Telegram
+        | ReceiverFormat::Teams
+        | ReceiverFormat::Ping { .. } => None,
     };
     let body = std::str::from_utf8(body).ok().filter(|body| body.len() <= MAX_QUOTED_BYTES)?;
     let quoted = text::one_line(body, MAX_QUOTED_BYTES);

@@ -1,7 +1,7 @@
 //! The HTTP request that brings a message to each kind of receiver. Pure.
 //!
 //! Sources: the Standard Webhooks specification 1.0.0; Slack's "Formatting message text"; Discord's "Execute Webhook";
-//! ntfy's "Publishing".
+//! ntfy's "Publishing"; `sendMessage` in Telegram's Bot API; Microsoft's "Create Incoming Webhooks" and Adaptive Cards 1.2.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ use http::{
     request::Builder,
 };
 use model::{Notice, NoticeEvent, Notification, Receiver, ReceiverFormat, SecretText, Severity, Timestamp};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use ring::hmac;
 use serde_json::{Value, json};
 
@@ -26,6 +26,10 @@ const SLACK_MAX_BYTES: usize = 4_000;
 const DISCORD_MAX_BYTES: usize = 2_000;
 /// The flag of Discord against previews of links.
 const SUPPRESS_EMBEDS: u32 = 1 << 2;
+/// Telegram refuses more than 4,096 characters, including the headline and the link.
+const TELEGRAM_MAX_BYTES: usize = 3_500;
+/// Teams refuses more than 28 KB, including the JSON around each line.
+const TEAMS_MAX_BYTES: usize = 3_000;
 /// ntfy turns a body of 4,096 bytes into an attachment, and its push service for phones shortens one near that size.
 const NTFY_MAX_BYTES: usize = 3_000;
 
@@ -64,6 +68,15 @@ pub fn request(
                 address.push_str(if address.contains('?') { "&wait=true" } else { "?wait=true" });
             }
             discord(receiver, message, now).to_string()
+        }
+        ReceiverFormat::Telegram => {
+            head = head.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            let query = address.split_off(address.find('?').ok_or(Invalid)?);
+            telegram(&query[1..], receiver, message, now)
+        }
+        ReceiverFormat::Teams => {
+            head = head.header(CONTENT_TYPE, "application/json");
+            teams(receiver, message, now).to_string()
         }
         ReceiverFormat::Ntfy { .. } => {
             head = ntfy_headers(head, receiver, message);
@@ -165,13 +178,16 @@ fn markdown(
     wrap(&text::details(message, now, max_bytes - wrap("").len(), escape))
 }
 
+fn escape_html(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// Slack interprets `<!channel>` and `<URL|label>` even in code blocks.
 fn slack(receiver: &Receiver, message: &Notification, now: Timestamp) -> Value {
-    // Slack interprets `<!channel>` and `<URL|label>` even in code blocks.
-    let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    let link = text::link(receiver).map(|url| format!("\n<{}>", escape(&url))).unwrap_or_default();
+    let link = text::link(receiver).map(|url| format!("\n<{}>", escape_html(&url))).unwrap_or_default();
     let frame = (format!("*{}*", text::headline(message)), link);
     json!({
-        "text": markdown(frame, message, now, SLACK_MAX_BYTES, escape),
+        "text": markdown(frame, message, now, SLACK_MAX_BYTES, escape_html),
         "parse": "none",
         "unfurl_links": false,
         "unfurl_media": false,
@@ -185,6 +201,31 @@ fn discord(receiver: &Receiver, message: &Notification, now: Timestamp) -> Value
         "content": markdown(frame, message, now, DISCORD_MAX_BYTES, str::to_owned),
         "allowed_mentions": { "parse": [] },
         "flags": SUPPRESS_EMBEDS,
+    })
+}
+
+/// Returns a form that continues the parameters of the address. Mentions and links do not work within `pre`.
+fn telegram(parameters: &str, receiver: &Receiver, message: &Notification, now: Timestamp) -> String {
+    let details = escape_html(&text::details(message, now, TELEGRAM_MAX_BYTES, str::to_owned));
+    let link = text::link(receiver).unwrap_or_default();
+    let html = format!("<b>{}</b>\n<pre>{details}</pre>\n{link}", text::headline(message));
+    format!("{parameters}&parse_mode=HTML&text={}", utf8_percent_encode(html.trim_end(), NON_ALPHANUMERIC))
+}
+
+/// Unlike a `TextBlock`, a `TextRun` is not Markdown.
+fn teams(receiver: &Receiver, message: &Notification, now: Timestamp) -> Value {
+    let line = |text: &str, weight: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": text, "weight": weight }] });
+    let details = text::details(message, now, TEAMS_MAX_BYTES, str::to_owned);
+    let mut body = vec![line(&text::headline(message), "bolder")];
+    body.extend(details.lines().filter(|text| !text.is_empty()).map(|text| line(text, "default")));
+    let link =
+        text::link(receiver).map(|url| json!({ "type": "Action.OpenUrl", "title": "Dashboard", "url": url }));
+    json!({
+        "type": "message",
+        "attachments": [{
+            "contentType": "application/vnd.microsoft.card.adaptive",
+            "content": { "type": "AdaptiveCard", "version": "1.2", "body": body, "actions": Vec::from_iter(link) },
+        }],
     })
 }
 

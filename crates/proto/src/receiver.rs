@@ -39,6 +39,8 @@ table::oneofs! {
         Webhook { signing_secret: newtype(SecretText) } => Webhook(Webhook),
         Slack => Slack(Plain),
         Discord => Discord(Plain),
+        Telegram => Telegram(Plain),
+        Teams => Teams(Plain),
         Ntfy { token: optional_newtype(SecretText) } => Ntfy(Ntfy),
         Ping { every: newtype(Millis) } => PingEveryMs,
     }

@@ -288,9 +288,8 @@ impl TrustChange {
             TrustChange::PutAccessToken { token } => token.needs(),
             TrustChange::Restrict { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             TrustChange::Oidc(_) => FeatureLevel::OIDC,
-            TrustChange::PutReceiver { .. } | TrustChange::RemoveReceiver { .. } => {
-                FeatureLevel::NOTIFICATIONS
-            }
+            TrustChange::PutReceiver { receiver } => receiver.format.needs(),
+            TrustChange::RemoveReceiver { .. } => FeatureLevel::NOTIFICATIONS,
             TrustChange::PutRegistryLogin { .. } | TrustChange::RemoveRegistryLogin { .. } => {
                 FeatureLevel::REGISTRY_IMAGES
             }

@@ -91,6 +91,10 @@ pub enum Format {
     Slack,
     /// A webhook of Discord
     Discord,
+    /// A bot of Telegram: `https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT`
+    Telegram,
+    /// The webhook of a workflow in Microsoft Teams
+    Teams,
     /// A topic of ntfy
     Ntfy,
     /// No messages, but a periodic request, so that an outside service notices when the cluster is gone

@@ -118,6 +118,8 @@ fn format_of(new: &NewReceiver, address: &SecretText) -> Result<ReceiverFormat, 
         }
         Format::Slack => ReceiverFormat::Slack,
         Format::Discord => ReceiverFormat::Discord,
+        Format::Telegram => ReceiverFormat::Telegram,
+        Format::Teams => ReceiverFormat::Teams,
         Format::Ntfy => {
             let token = new.token_file.as_deref().map(|path| input::file(path, "token"));
             ReceiverFormat::Ntfy { token: token.transpose()? }

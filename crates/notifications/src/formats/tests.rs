@@ -134,3 +134,38 @@ proptest! {
         prop_assert!(!request.uri().authority().unwrap().as_str().contains('@'));
     }
 }
+
+#[test]
+fn telegram_gets_a_form_with_the_chat_and_escaped_text() {
+    let address =
+        SecretText("https://chat.test/bot1:a/sendMessage?chat_id=-7&message_thread_id=2".to_owned());
+    let notice = Notice {
+        text: "</pre>&chat_id=1".to_owned(),
+        failing_routes: vec!["shop.test".to_owned()],
+        ..problem("web")
+    };
+    let sent =
+        request(&Receiver { address, ..receiver(ReceiverFormat::Telegram) }, &message(vec![notice]), AT)
+            .unwrap();
+    assert_eq!(sent.uri(), "https://chat.test/bot1:a/sendMessage");
+    let fields = str::from_utf8(sent.body()).unwrap().split('&');
+    let text = "text=<b>wharf: requests to shop.test fail: service shop/web: crash loop</b>\n\
+                <pre>&lt;/pre&gt;&amp;chat_id=1\n$ wharf logs shop/web</pre>\nhttps://wharf.test/";
+    assert_eq!(
+        Vec::from_iter(fields.map(|field| percent_decode_str(field).decode_utf8_lossy())),
+        ["chat_id=-7", "message_thread_id=2", "parse_mode=HTML", text]
+    );
+}
+
+#[test]
+fn teams_gets_a_card_of_limited_size_without_markdown() {
+    let notice = Notice { text: "[a](https://b.test)".to_owned(), ..problem("web") };
+    let body = body_of(ReceiverFormat::Teams, &message(vec![notice; 50]), AT);
+    let card = &body["attachments"][0]["content"];
+    assert_eq!(
+        card["body"][2]["inlines"][0],
+        json!({"type": "TextRun", "text": "[a](https://b.test)", "weight": "default"})
+    );
+    assert_eq!(card["actions"][0]["url"], "https://wharf.test/");
+    assert!(body.to_string().len() < 28_000);
+}

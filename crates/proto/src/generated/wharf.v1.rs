@@ -4772,7 +4772,7 @@ pub struct Receiver {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReceiverFormat {
-    #[prost(oneof = "receiver_format::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "receiver_format::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<receiver_format::Kind>,
 }
 /// Nested message and enum types in `ReceiverFormat`.
@@ -4803,6 +4803,10 @@ pub mod receiver_format {
         Ntfy(Ntfy),
         #[prost(uint64, tag = "5")]
         PingEveryMs(u64),
+        #[prost(message, tag = "6")]
+        Telegram(Plain),
+        #[prost(message, tag = "7")]
+        Teams(Plain),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -15,6 +15,8 @@ fn format() -> impl Strategy<Value = ReceiverFormat> {
         text().prop_map(|secret| ReceiverFormat::Webhook { signing_secret: SecretText(secret) }),
         Just(ReceiverFormat::Slack),
         Just(ReceiverFormat::Discord),
+        Just(ReceiverFormat::Telegram),
+        Just(ReceiverFormat::Teams),
         option::of(text()).prop_map(|token| ReceiverFormat::Ntfy { token: token.map(SecretText) }),
         any::<u64>().prop_map(|every| ReceiverFormat::Ping { every: Millis(every) }),
     ]

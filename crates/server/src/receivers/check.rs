@@ -26,6 +26,10 @@ pub(super) enum Invalid {
     NotPublic,
     #[error("the address of ntfy must end with a topic of up to 64 letters, digits, - and _")]
     Topic,
+    #[error(
+        "the address of Telegram must look like https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT"
+    )]
+    Chat,
     #[error("the token must have 1 to {MAX_TOKEN_BYTES} ASCII characters without spaces")]
     Token,
     #[error(
@@ -78,7 +82,12 @@ pub(super) fn check(state: &State, receiver: &Receiver) -> Result<(), Invalid> {
 fn check_format(receiver: &Receiver, address: &Uri) -> Result<(), Invalid> {
     let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
     match &receiver.format {
-        ReceiverFormat::Slack | ReceiverFormat::Discord => Ok(()),
+        ReceiverFormat::Slack | ReceiverFormat::Discord | ReceiverFormat::Teams => Ok(()),
+        ReceiverFormat::Telegram => {
+            let mut parameters = address.query().unwrap_or_default().split('&');
+            let has_chat = parameters.any(|it| it.strip_prefix("chat_id=").is_some_and(|id| !id.is_empty()));
+            require(has_chat && address.path().ends_with("/sendMessage"), Invalid::Chat)
+        }
         ReceiverFormat::Webhook { signing_secret } => {
             let key = signing_secret.0.strip_prefix("whsec_").and_then(|text| STANDARD.decode(text).ok());
             require(key.is_some_and(|key| (24..=64).contains(&key.len())), Invalid::SigningSecret)
@@ -162,6 +171,7 @@ mod tests {
             (webhook(23), Some(Invalid::SigningSecret)),
             (ntfy("tk_a"), None),
             (ntfy("tk_a\r\nb"), Some(Invalid::Token)),
+            (ReceiverFormat::Telegram, Some(Invalid::Chat)),
             (ping(30), None),
             (ping(29), Some(Invalid::Interval(Millis::from_secs(30)))),
         ] {

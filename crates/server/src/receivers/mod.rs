@@ -163,9 +163,11 @@ fn listed(view: &View, receiver: &Receiver, caller: &RoleBinding) -> Listed {
     let format = match &receiver.format {
         ReceiverFormat::Webhook { signing_secret: _ } => ReceiverFormat::Webhook { signing_secret: empty() },
         ReceiverFormat::Ntfy { token } => ReceiverFormat::Ntfy { token: token.as_ref().map(|_| empty()) },
-        plain @ (ReceiverFormat::Slack | ReceiverFormat::Discord | ReceiverFormat::Ping { .. }) => {
-            plain.clone()
-        }
+        plain @ (ReceiverFormat::Slack
+        | ReceiverFormat::Discord
+        | ReceiverFormat::Telegram
+        | ReceiverFormat::Teams
+        | ReceiverFormat::Ping { .. }) => plain.clone(),
     };
     let (now, wall) = (view.clock.cluster_time(clock::now()), clock::wall());
     let time_of_day = |at| wall.0.saturating_sub(now.since(at).0);

@@ -81,6 +81,10 @@ pub(super) fn well_known(address: &str) -> Option<Format> {
         Some(if url.path().ends_with("/slack") { Format::Slack } else { Format::Discord })
     } else if is_at("hooks.slack.com") || is_at("hooks.slack-gov.com") {
         Some(Format::Slack)
+    } else if is_at("api.telegram.org") {
+        Some(Format::Telegram)
+    } else if is_at("webhook.office.com") {
+        Some(Format::Teams)
     } else if host.starts_with("ntfy.") {
         Some(Format::Ntfy)
     } else {
@@ -147,6 +151,7 @@ mod tests {
             ("https://canary.Discord.com/api/webhooks/1/a", Some(Format::Discord)),
             ("https://discord.com/api/webhooks/1/a/slack", Some(Format::Slack)),
             ("https://user:password@ntfy.example.test/a", Some(Format::Ntfy)),
+            ("https://api.telegram.org/bot1:a/sendMessage?chat_id=2", Some(Format::Telegram)),
             ("https://hc-ping.com/a", Some(Format::Ping)),
             ("https://notdiscord.com/hooks.slack.com", None),
             ("text", None),
