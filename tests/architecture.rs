@@ -469,6 +469,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "leader/backups/mod.rs",
     "leader/image_copies.rs",
     "leader/preview_expiry.rs",
+    "leader/timeline.rs",
     "problem_finder/mod.rs",
     "receivers/mod.rs",
 ];

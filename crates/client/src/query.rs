@@ -18,6 +18,7 @@ pub struct StatusQuery {
     pub services: Option<Services>,
     /// The maximum number of events; `None` for no events.
     pub events: Option<u32>,
+    pub event_filter: v1::status_request::EventFilter,
     /// The name of a node. Limits the answer to the services with replicas on it, and to these replicas.
     pub node: Option<String>,
     /// Whether `services` only selects events.
@@ -42,7 +43,13 @@ impl StatusQuery {
     }
 
     pub fn nodes() -> StatusQuery {
-        StatusQuery { services: None, events: None, node: None, only_events: false }
+        StatusQuery {
+            services: None,
+            events: None,
+            event_filter: Default::default(),
+            node: None,
+            only_events: false,
+        }
     }
 
     /// Selects the services with replicas on a node, and only these replicas. The counts are those of whole services.
@@ -65,6 +72,7 @@ impl StatusQuery {
             nodes: true,
             events: self.events.is_some(),
             event_limit: self.events.unwrap_or_default(),
+            event_filter: self.events.map(|_| self.event_filter),
             on_node: self.node.clone(),
             only_events: self.only_events,
         }

@@ -210,6 +210,7 @@ impl<C: Codec> Manager<C> {
             Request::Backup(change) => Command::Backups { change, at }.into(),
             Request::Routing(change) => Command::Routing { change, at }.into(),
             Request::PutOutbox(outbox) => Command::PutOutbox(outbox).into(),
+            Request::Record(events) => Command::Record { events }.into(),
             Request::Rebalance(request) => self.rebalancing(at, request)?,
         })
     }

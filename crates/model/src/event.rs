@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::{
-    Exit, ExitCause, FeatureLevel, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Slot, Stop,
+    Exit, ExitCause, FeatureLevel, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Severity, Slot, Stop,
     Timestamp, Unplaceable, waiting::roughly,
 };
 
@@ -40,8 +40,21 @@ impl Event {
             {
                 FeatureLevel::EPHEMERAL_STORAGE
             }
+            EventKind::Problem { .. } | EventKind::Repaired { .. } => FeatureLevel::REPAIRS,
             _ => FeatureLevel::FIRST,
         }
+    }
+
+    /// Returns the event with a kind that clients of all versions can show.
+    pub fn for_older_clients(&self) -> Event {
+        let kind = match (&self.kind, &self.service) {
+            (EventKind::Problem { .. } | EventKind::Repaired { .. }, Some(_)) => {
+                EventKind::Applied { change: self.kind.to_string(), slot: self.kind.slot() }
+            }
+            (EventKind::Problem { .. }, None) => EventKind::SettingsChanged { change: self.kind.to_string() },
+            (known, _) => known.clone(),
+        };
+        Event { at: self.at, service: self.service.clone(), kind }
     }
 
     /// Converts all times from one clock to another.
@@ -56,7 +69,7 @@ impl Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// A change by a user ("created", "scaled from 2 to 3"), a resource limit that a container has reached, data
-    /// that it has lost, or the start, end or omission of a run. Older clients refuse further kinds.
+    /// that it has lost, or the start, end or omission of a run.
     Applied {
         change: String,
         /// The slot that the event is about, if there is one.
@@ -124,9 +137,48 @@ pub enum EventKind {
     SettingsChanged {
         change: String,
     },
+    /// A problem has begun, become critical, or ended.
+    Problem {
+        /// See [`crate::Problem::id`].
+        id: String,
+        /// `None` for its end.
+        severity: Option<Severity>,
+        /// The subject and the kind, in words.
+        title: String,
+        /// The reason, or for the end, the duration.
+        detail: String,
+    },
+    /// The leader has restarted a replica that stayed unhealthy.
+    Repaired {
+        slot: Slot,
+        reason: String,
+    },
 }
 
 impl EventKind {
+    /// Whether the event is part of the timeline, which is kept much longer than the steps of replicas and runs.
+    pub fn is_in_timeline(&self) -> bool {
+        match self {
+            EventKind::Deleted
+            | EventKind::RolloutStarted { .. }
+            | EventKind::RolloutCompleted { .. }
+            | EventKind::RollbackStarted { .. }
+            | EventKind::RollbackCompleted { .. }
+            | EventKind::RolloutPaused { .. }
+            | EventKind::NodeRegistered { .. }
+            | EventKind::NodeChanged { .. }
+            | EventKind::SettingsChanged { .. }
+            | EventKind::Problem { .. }
+            | EventKind::Repaired { .. } => true,
+            EventKind::Applied { .. }
+            | EventKind::ReplicaPlaced { .. }
+            | EventKind::ReplicaUnplaceable { .. }
+            | EventKind::ReplicaStopping { .. }
+            | EventKind::ReplicaFailed { .. }
+            | EventKind::ContainerExited { .. } => false,
+        }
+    }
+
     /// Returns the slot that the event is about.
     pub fn slot(&self) -> Option<Slot> {
         match self {
@@ -135,6 +187,7 @@ impl EventKind {
             | EventKind::ReplicaUnplaceable { slot, .. }
             | EventKind::ReplicaStopping { slot, .. }
             | EventKind::ReplicaFailed { slot, .. }
+            | EventKind::Repaired { slot, .. }
             | EventKind::ContainerExited { slot, .. } => Some(*slot),
             _ => None,
         }
@@ -185,6 +238,10 @@ impl EventKind {
             EventKind::NodeRegistered { node, name } => format!("node {name} ({node}) registered"),
             EventKind::NodeChanged { node, name, change } => format!("node {name} ({node}) {change}"),
             EventKind::SettingsChanged { change } => format!("cluster: {change}"),
+            EventKind::Problem { severity, title, detail, .. } => {
+                format!("{}: {title}: {detail}", severity.map_or("resolved", Severity::as_str))
+            }
+            EventKind::Repaired { slot, reason } => format!("slot {slot}: restarted by wharf: {reason}"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Problems: conditions of a cluster that need the attention of a person.
 //!
-//! The leader derives them from its view (crate `problems`), and stores none. `deploy/reference/problems.md` says when each
-//! kind begins and ends.
+//! The leader derives them from its view (crate `problems`), and stores only events about them.
+//! `deploy/reference/problems.md` says when each kind begins and ends.
 
 use std::fmt;
 

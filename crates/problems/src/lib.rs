@@ -7,7 +7,7 @@
 //!   listed as affected by that problem.
 //!
 //! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `symptoms`,
-//! `volumes`, `backups` and `tokens`.
+//! `volumes`, `backups` and `tokens`. [`timeline`] makes events of the results.
 //! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
 pub mod access;
@@ -18,6 +18,7 @@ mod requests;
 pub mod routes;
 mod runs;
 mod symptoms;
+pub mod timeline;
 mod tokens;
 mod volumes;
 mod workloads;

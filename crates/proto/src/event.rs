@@ -18,6 +18,14 @@ table::conversions! {
     }
 }
 
+impl v1::status_request::EventFilter {
+    /// Whether an event passes. Its kind is `None` if only a newer version knows it.
+    pub fn includes(&self, at: Timestamp, kind: Option<&EventKind>) -> bool {
+        let period = self.since_unix_ms.unwrap_or(0)..self.until_unix_ms.unwrap_or(u64::MAX);
+        period.contains(&at.0) && (!self.timeline || kind.is_none_or(EventKind::is_in_timeline))
+    }
+}
+
 table::oneofs! {
     EventKind as Kind {
         Applied { change: same, slot: optional(slot) } => Applied(wire::Applied),
@@ -61,6 +69,13 @@ table::oneofs! {
         NodeRegistered { node: newtype(NodeId), name: parsed } => NodeRegistered(wire::NodeRegistered),
         NodeChanged { node: newtype(NodeId), name: parsed, change: same } => NodeChanged(wire::NodeChanged),
         SettingsChanged { change: same } => SettingsChanged(wire::SettingsChanged),
+        Problem {
+            id: same,
+            severity: optional(value(v1::Severity)),
+            title: same,
+            detail: same,
+        } => Problem(wire::Problem),
+        Repaired { slot: slot, reason: same } => Repaired(wire::Repaired),
     }
 }
 

@@ -108,6 +108,7 @@ impl State {
             removed_nodes,
             settings,
             events,
+            older_events,
             members,
             trust,
             join_tokens,
@@ -144,7 +145,7 @@ impl State {
             .chain(revisions.iter().map(|((key, _), revision)| Stored::Revision(key, revision)))
             .chain(replicas.values().map(|replica| Stored::Replica(replica)))
             .chain(nodes.values().map(|node| Stored::Node(node)))
-            .chain(events.iter().map(|event| Stored::Event(event)))
+            .chain(older_events.iter().chain(events).map(|event| Stored::Event(event)))
             .chain(removed_nodes.iter().map(|(node, at)| Stored::RemovedNode(*node, *at)))
             // Defaults are omitted, as in snapshots from before there were settings and levels.
             .chain((*settings != Settings::default()).then_some(Stored::Settings(settings)))
@@ -234,7 +235,10 @@ impl State {
         }
         state.nodes = nodes.into_iter().map(|node| (node.info.id, Arc::new(node))).collect();
         state.removed_nodes = removed_nodes.into_iter().collect();
-        state.events = events.into_iter().map(Arc::new).collect();
+        let older = events.len().saturating_sub(State::MAX_EVENTS);
+        let mut events = events.into_iter().map(Arc::new);
+        state.older_events = events.by_ref().take(older).collect();
+        state.events = events.collect();
         state.image_names = image_names.into_iter().collect();
         state.pushed_images = pushed_images.into_iter().collect();
         pulled_images.into_iter().for_each(|image| state.put_pulled(image));

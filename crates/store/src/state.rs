@@ -23,6 +23,8 @@ pub struct State {
     pub(crate) removed_nodes: OrdMap<NodeId, Timestamp>,
     pub(crate) settings: Settings,
     pub(crate) events: Vector<Arc<Event>>,
+    /// The events of the timeline that precede `events`.
+    pub(crate) older_events: Vector<Arc<Event>>,
     pub(crate) members: OrdMap<MemberId, Arc<Member>>,
     /// `None` in a cluster of one host whose server has only its socket.
     pub(crate) trust: Option<Arc<ClusterTrust>>,
@@ -64,8 +66,10 @@ const FIRST_REPLICA: ReplicaId = ReplicaId(0);
 const LAST_REPLICA: ReplicaId = ReplicaId(u64::MAX);
 
 impl State {
-    /// The number of events that are kept. The oldest are removed first.
+    /// The number of recent events, of all kinds.
     pub const MAX_EVENTS: usize = 2_000;
+    /// The number of older events that are kept for the timeline: 30 days with 333 each.
+    pub const MAX_OLDER_EVENTS: usize = 10_000;
     /// The name of a server that accepts only connections from its own host.
     pub const LOOPBACK_SERVER: &str = "wharf-loopback";
 
@@ -177,7 +181,12 @@ impl State {
         &self.settings
     }
 
-    /// Iterates over the events, oldest first.
+    /// Iterates over the older events of the timeline and then the recent ones, oldest first.
+    pub fn all_events(&self) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
+        self.older_events.iter().chain(&self.events)
+    }
+
+    /// Iterates over the recent events, oldest first.
     pub fn events(&self) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
         self.events.iter()
     }
@@ -347,7 +356,11 @@ impl State {
         }
         self.events.push_back(Arc::new(event));
         while self.events.len() > State::MAX_EVENTS {
-            self.events.pop_front();
+            let oldest = self.events.pop_front().filter(|_| self.level() >= FeatureLevel::REPAIRS);
+            self.older_events.extend(oldest.filter(|event| event.kind.is_in_timeline()));
+        }
+        while self.older_events.len() > State::MAX_OLDER_EVENTS {
+            self.older_events.pop_front();
         }
     }
 }

@@ -225,9 +225,18 @@ pub struct Events {
     /// Show the events of all namespaces and of nodes
     #[arg(short = 'A', long, conflicts_with = "service")]
     pub all_namespaces: bool,
-    /// Number of most recent events to show
-    #[arg(long, value_name = "N", default_value_t = Events::DEFAULT_TAIL, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub tail: u32,
+    /// Show only deploys, problems, repairs and changes of nodes. These are kept for weeks
+    #[arg(long)]
+    pub timeline: bool,
+    /// Show events after a time, such as "2026-01-31 12:00", or younger than a duration, such as 12h
+    #[arg(long, value_name = "WHEN", value_parser = super::value::Since::read)]
+    pub since: Option<super::value::Since>,
+    /// Show events before a time, or older than a duration
+    #[arg(long, value_name = "WHEN", value_parser = super::value::Since::read, conflicts_with = "watch")]
+    pub until: Option<super::value::Since>,
+    /// Number of most recent events to show (default: 50; with --since, 1000)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(Events::MAX_TAIL)))]
+    pub tail: Option<u32>,
     /// Continue to print new events
     #[arg(short, long)]
     pub watch: bool,
@@ -239,6 +248,12 @@ pub struct Events {
 
 impl Events {
     const DEFAULT_TAIL: u32 = 50;
+    pub const MAX_TAIL: u32 = 1_000;
+
+    /// Returns the number of events to request.
+    pub fn limit(&self) -> u32 {
+        self.tail.unwrap_or(if self.since.is_some() { Events::MAX_TAIL } else { Events::DEFAULT_TAIL })
+    }
 
     /// The events that `get events` lists.
     pub fn of(objects: SelectedObjects) -> Result<Events, Failure> {
@@ -252,7 +267,17 @@ impl Events {
                 );
             }
         };
-        Ok(Events { service, all_namespaces, tail: Events::DEFAULT_TAIL, watch, list, stale })
+        Ok(Events {
+            service,
+            all_namespaces,
+            timeline: false,
+            since: None,
+            until: None,
+            tail: None,
+            watch,
+            list,
+            stale,
+        })
     }
 }
 

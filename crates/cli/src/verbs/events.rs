@@ -9,11 +9,17 @@ use client::{
     views::{self, to_json},
     watch::StatusWatch,
 };
+use proto::v1::status_request::EventFilter;
 
 use crate::{
     args::{self, Global, ListOptions, Output},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, format::List, notices, print, tables},
+    output::{
+        clock::{self, Clock},
+        eprint,
+        format::List,
+        notices, print, tables,
+    },
 };
 
 pub async fn run(client: &mut Client, global: &Global, args: args::Events) -> Result<Code, Failure> {
@@ -23,7 +29,12 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Events) -> Re
         (None, true) => StatusQuery::all(),
         (None, false) => StatusQuery::namespace(&global.namespace),
     };
-    let query = query.with_events(args.tail);
+    let event_filter = EventFilter {
+        timeline: args.timeline,
+        since_unix_ms: args.since.map(|since| since.moment(clock::now()).0),
+        until_unix_ms: args.until.map(|until| until.moment(clock::now()).0),
+    };
+    let query = StatusQuery { event_filter, ..query.with_events(args.limit()) };
     if args.watch {
         return watch(client, &query, &args.list).await;
     }
@@ -36,6 +47,11 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Events) -> Re
     }
     eprint(&notices::text(&answer));
     let mut events = std::mem::take(&mut answer.events);
+    // Older servers ignore the filter.
+    events.retain(|event| event_filter.includes(event.at, event.kind.as_ref()));
+    if args.tail.is_none() && events.len() == args::Events::MAX_TAIL as usize {
+        eprint("the period has more events; use --until for the earlier ones, or --timeline\n");
+    }
     args.list.sort(&mut events, views::event)?;
     if events.is_empty() && !args.list.output().is_data() {
         eprint("no events in this namespace; use -A for all namespaces and nodes\n");
@@ -57,7 +73,8 @@ async fn watch(client: &mut Client, query: &StatusQuery, options: &ListOptions) 
     let mut shown: Vec<EventView> = Vec::new();
     loop {
         let answer = watching.next().await?;
-        for event in unseen(&shown, &answer.events) {
+        let new = unseen(&shown, &answer.events).iter();
+        for event in new.filter(|event| query.event_filter.includes(event.at, event.kind.as_ref())) {
             print(&line(event, &Clock::at(answer.now), options.output()))?;
         }
         shown = answer.events;

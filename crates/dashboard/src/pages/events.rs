@@ -6,7 +6,7 @@ use client::{
     status::EventView,
 };
 use maud::{Markup, html};
-use model::{EventKind, Timestamp};
+use model::{EventKind, Severity, Timestamp};
 
 use crate::{
     layout::Section,
@@ -19,7 +19,9 @@ use crate::{
 const NEWEST: u32 = 1_000;
 
 pub async fn show(visit: Visit) -> Result<Page, Error> {
-    let selection = visit.namespace()?.as_ref().map_or_else(StatusQuery::all, StatusQuery::namespace);
+    let mut selection = visit.namespace()?.as_ref().map_or_else(StatusQuery::all, StatusQuery::namespace);
+    let is_timeline = visit.text("timeline").is_some();
+    selection.event_filter.timeline = is_timeline;
     let answer = query::status(&mut visit.client(), selection.only_events(NEWEST)).await?;
     let subject = |event: &EventView| event.service.as_ref().map(ToString::to_string).unwrap_or_default();
     let all = answer.events.iter().rev();
@@ -28,6 +30,10 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let namespaces = all.filter_map(|event| Some(event.service.as_ref()?.namespace.as_str()));
     let body = html! {
         (widgets::heading("Events", widgets::filter(&visit, namespaces)))
+        p {
+            @if is_timeline { a href=(visit.with("timeline", "")) { "Show all events" } }
+            @else { a href=(visit.with("timeline", 1)) { "Show only deploys, problems, repairs and nodes" } }
+        }
         div.card {
             @if shown.is_empty() {
                 (widgets::nothing(&visit, "events", "Deploys, failures and changes of nodes appear here."))
@@ -52,14 +58,16 @@ fn tone(event: &EventView) -> Tone {
     use EventKind::*;
     match event.kind {
         Some(Applied { .. } | RolloutStarted { .. }) => Tone::Busy,
-        Some(RolloutCompleted { .. }) => Tone::Good,
+        Some(RolloutCompleted { .. } | Problem { severity: None, .. }) => Tone::Good,
         Some(
             RollbackStarted { .. }
             | RollbackCompleted { .. }
             | RolloutPaused { .. }
-            | ReplicaUnplaceable { .. },
+            | ReplicaUnplaceable { .. }
+            | Repaired { .. }
+            | Problem { severity: Some(Severity::Warning), .. },
         ) => Tone::Warning,
-        Some(ReplicaFailed { .. } | ContainerExited { .. }) => Tone::Bad,
+        Some(ReplicaFailed { .. } | ContainerExited { .. } | Problem { .. }) => Tone::Bad,
         _ => Tone::Neutral,
     }
 }

@@ -70,6 +70,7 @@ impl<C: Codec> Manager<C> {
             | Request::Instruct { .. }
             | Request::Routing(_)
             | Request::PutOutbox(_)
+            | Request::Record(_)
             | Request::Run { .. }
             | Request::Rebalance(_)
             | Request::Node { .. }

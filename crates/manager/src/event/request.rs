@@ -80,6 +80,8 @@ pub enum Request {
     },
     Routing(RoutingChange),
     PutOutbox(model::Outbox),
+    /// Adds events about problems to the timeline.
+    Record(Vec<model::Event>),
     Run {
         service: ServiceKey,
         request: RunRequest,

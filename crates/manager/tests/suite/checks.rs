@@ -135,6 +135,7 @@ impl Checks {
             | Request::PushImage(_)
             | Request::ClearNamespace { .. }
             | Request::PutOutbox(_)
+            | Request::Record(_)
             | Request::Backup(_)
             | Request::Volume(_) => Asked::ToWrite,
         };

@@ -2232,12 +2232,32 @@ pub struct Event {
     pub service: ::core::option::Option<ServiceKey>,
     #[prost(
         oneof = "event::Kind",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub kind: ::core::option::Option<event::Kind>,
 }
 /// Nested message and enum types in `Event`.
 pub mod event {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Problem {
+        /// Equal for the beginning and the end.
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
+        /// Absent for the end.
+        #[prost(enumeration = "super::Severity", optional, tag = "2")]
+        pub severity: ::core::option::Option<i32>,
+        #[prost(string, tag = "3")]
+        pub title: ::prost::alloc::string::String,
+        #[prost(string, tag = "4")]
+        pub detail: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Repaired {
+        #[prost(uint32, tag = "1")]
+        pub slot: u32,
+        #[prost(string, tag = "2")]
+        pub reason: ::prost::alloc::string::String,
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct NodeChanged {
         #[prost(fixed64, tag = "1")]
@@ -2386,6 +2406,11 @@ pub mod event {
         NodeChanged(NodeChanged),
         #[prost(message, tag = "17")]
         SettingsChanged(SettingsChanged),
+        /// Clients get these two only if they send `StatusRequest.event_filter`. Others get their texts in an older kind.
+        #[prost(message, tag = "18")]
+        Problem(Problem),
+        #[prost(message, tag = "19")]
+        Repaired(Repaired),
     }
 }
 /// The reasons why no node can run a replica. Fields without another comment count nodes.
@@ -8857,11 +8882,24 @@ pub struct StatusRequest {
     /// ignore it.
     #[prost(bool, tag = "8")]
     pub only_events: bool,
+    /// Applies before `event_limit`. Servers below feature level 23 ignore it.
+    #[prost(message, optional, tag = "9")]
+    pub event_filter: ::core::option::Option<status_request::EventFilter>,
     #[prost(oneof = "status_request::Services", tags = "1, 2, 3")]
     pub services: ::core::option::Option<status_request::Services>,
 }
 /// Nested message and enum types in `StatusRequest`.
 pub mod status_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct EventFilter {
+        /// Only deploys, problems, repairs, and changes of nodes and settings.
+        #[prost(bool, tag = "1")]
+        pub timeline: bool,
+        #[prost(uint64, optional, tag = "2")]
+        pub since_unix_ms: ::core::option::Option<u64>,
+        #[prost(uint64, optional, tag = "3")]
+        pub until_unix_ms: ::core::option::Option<u64>,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct All {}
     #[derive(Clone, PartialEq, ::prost::Message)]

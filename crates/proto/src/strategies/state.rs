@@ -451,6 +451,10 @@ fn replica_event() -> impl Strategy<Value = EventKind> {
             change
         }),
         text().prop_map(|change| EventKind::SettingsChanged { change }),
+        (text(), text(), text(), any::<bool>()).prop_map(|(id, title, detail, lasts)| {
+            EventKind::Problem { id, severity: lasts.then_some(model::Severity::Warning), title, detail }
+        }),
+        (slot(), text()).prop_map(|(slot, reason)| EventKind::Repaired { slot, reason }),
     ]
 }
 

@@ -42,6 +42,8 @@ struct Wanted {
     on_node: Option<String>,
     nodes: bool,
     events: Option<usize>,
+    /// `None` for clients that know no timeline.
+    event_filter: Option<v1::status_request::EventFilter>,
     only_events: bool,
     /// Whether a stale read is allowed: the answer is the state that this server has.
     allows_stale: bool,
@@ -191,8 +193,8 @@ fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> 
         limit => MAX_EVENTS.min(limit as usize),
     };
     let events = request.events.then_some(limit);
-    let v1::StatusRequest { on_node, nodes, only_events, .. } = request;
-    Ok(Wanted { services, on_node, nodes, events, only_events, allows_stale })
+    let v1::StatusRequest { on_node, nodes, only_events, event_filter, .. } = request;
+    Ok(Wanted { services, on_node, nodes, events, event_filter, only_events, allows_stale })
 }
 
 /// Returns whether a watcher needs the next answer. A change of the time alone is ignored.
@@ -216,7 +218,7 @@ fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
         version: view.state.version().0,
         services: services.map(|service| service_status(view, service, is_wanted, now)).collect(),
         nodes: if wanted.nodes { node_statuses(view) } else { Vec::new() },
-        events: wanted.events.map(|limit| events(view, &wanted.services, limit)).unwrap_or_default(),
+        events: wanted.events.map(|limit| events(view, wanted, limit)).unwrap_or_default(),
         server_version: version::get().to_owned(),
         now_unix_ms: now.0,
         narrowed_to: wanted.services.visible_namespaces(),
@@ -320,13 +322,17 @@ fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
 }
 
 /// The newest `limit` events, oldest first.
-fn events(view: &View, services: &Selection, limit: usize) -> Vec<v1::Event> {
+fn events(view: &View, wanted: &Wanted, limit: usize) -> Vec<v1::Event> {
+    let Wanted { services, event_filter, .. } = wanted;
     let takes = |event: &&Arc<model::Event>| match &event.service {
         Some(key) => services.includes(key),
         None => matches!(services, Selection::All),
     };
-    let mut newest: Vec<_> =
-        view.state.events().rev().filter(takes).take(limit).map(|event| v1::Event::from(&**event)).collect();
+    let selected = view.state.all_events().rev().filter(takes).filter_map(|event| match event_filter {
+        Some(filter) => filter.includes(event.at, Some(&event.kind)).then(|| v1::Event::from(&**event)),
+        None => Some(v1::Event::from(&event.for_older_clients())),
+    });
+    let mut newest = Vec::from_iter(selected.take(limit));
     newest.reverse();
     newest
 }

@@ -1,7 +1,7 @@
 //! The loops that run while this server leads. [`Leader::run`] lists them, and `supervisor` runs them.
 //!
-//! A loop does only I/O. Its decisions are in the pure crates `backups`, `certificates` and `notifications`, or in
-//! `manager::upkeep`. Rules for a loop:
+//! A loop does only I/O. Its decisions are in the pure crates `data_planner`, `certificates`, `notifications` and
+//! `problems`, or in `manager::upkeep`. Rules for a loop:
 //! - It never returns, and does not watch the leadership.
 //! - It can be cancelled at each `await`, and begins again from the replicated state.
 //! - Its tasks are [`Subtasks`](crate::tasks::Subtasks), so that they end with it.
@@ -17,6 +17,7 @@ mod image_copies;
 mod login_upkeep;
 pub(crate) mod notifications;
 mod preview_expiry;
+mod timeline;
 
 use model::Digest;
 use tokio::sync::broadcast;
@@ -65,6 +66,7 @@ impl Leader {
             .with("login upkeep", login_upkeep::run)
             .with("notifications", notifications::run)
             .with("preview expiry", preview_expiry::run)
+            .with("timeline", timeline::run)
             .run()
             .await
     }

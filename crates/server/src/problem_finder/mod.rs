@@ -1,7 +1,7 @@
 //! Collects the facts for [`problems::find`], and keeps its result for a moment.
 //!
-//! Open pages and notifications ask several times a second, so no call waits for a silent host, and nothing runs while
-//! nobody asks. Start at [`Finder::find`]. `probes` asks other hosts.
+//! Open pages and notifications ask several times a second, so no call waits for a silent host.
+//! Start at [`Finder::find`]. `probes` asks other hosts.
 
 mod probes;
 

@@ -1,7 +1,7 @@
 //! Asks other hosts for the problems that only they know: nodes for those of their proxies, and servers for their own.
 //!
-//! The answers are collected in the background, and only while somebody needs them. A silent host contributes nothing,
-//! because its silence is a problem of its own.
+//! The answers are collected in the background. A silent host contributes nothing, because its silence is
+//! a problem of its own.
 
 use std::{
     sync::Arc,

@@ -136,6 +136,7 @@ effects! {
 
         Request::Configure { node_lost_after } => state.settings().node_lost_after == *node_lost_after,
         Request::SetReplicaRange { range } => state.settings().replica_range == *range,
+        Request::Record(events) => events.iter().all(|event| state.events().any(|it| **it == *event)),
         Request::PutOutbox(outbox) =>
             is(state.outbox(&outbox.receiver), outbox) || state.receiver(&outbox.receiver).is_none(),
         Request::PushImage(PushChange::Put(image)) =>

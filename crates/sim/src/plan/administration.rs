@@ -216,7 +216,10 @@ fn receiver() -> Vec<Request> {
         reach: Reach::Public,
         declared_at: BEGINNING,
     });
+    let [id, title, detail] = ["lost/host/a", "node a: node lost", "it lasted 1m"].map(str::to_owned);
+    let kind = model::EventKind::Problem { id, severity: None, title, detail };
     vec![
+        Request::Record(vec![model::Event { at: BEGINNING, service: None, kind }]),
         Request::Trust(TrustChange::PutReceiver { receiver }),
         Request::PutOutbox(Outbox::new(key.clone())),
         Request::Trust(TrustChange::RemoveReceiver { key }),

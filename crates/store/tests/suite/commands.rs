@@ -355,6 +355,19 @@ fn removes_the_oldest_events_first() {
 }
 
 #[test]
+fn the_timeline_outlasts_other_events_up_to_its_own_limit() {
+    let mut state = State::default();
+    state.say(Command::Raise { to: model::FeatureLevel::REPAIRS }).unwrap();
+    let kinds = [EventKind::Deleted, EventKind::Applied { change: String::new(), slot: None }];
+    let event =
+        |at: usize| model::Event { at: Timestamp(at as u64), service: None, kind: kinds[at % 2].clone() };
+    let events = (0..2 * State::MAX_OLDER_EVENTS + State::MAX_EVENTS + 4).map(event).collect();
+    state.say(Command::Record { events }).unwrap();
+    assert_eq!(Vec::from_iter(state.all_events().take(2).map(|event| event.at.0)), [4, 6]);
+    assert_eq!(state.events().count(), State::MAX_EVENTS);
+}
+
+#[test]
 fn a_new_address_range_applies_only_to_new_nodes() {
     let mut state = State::default();
     let subnet = |state: &State, node| state.node(NodeId(node)).unwrap().subnet.unwrap().to_string();
