@@ -21,10 +21,16 @@ fn saved_rule_set_loads_and_its_outdated_rules_are_replaced() {
         "nft 'add chain ip wharf sanity { policy drop; }'; nft 'add table ip wharf { flags dormant; }'",
         "for it in $(ls /sys/class/net/wharf0/brif); do ip link set $it nomaster down; done; ip link set wharf0 down",
         "echo 0 >/proc/sys/net/ipv4/conf/wharf0/forwarding",
+        "echo 0 >/proc/sys/net/ipv4/conf/eth0/forwarding",
+        "ip route flush dev wharf0; ip -6 route flush dev wharf0",
     ] {
         shop.ok(damage);
         all_reach_each_other(&hosts);
         shop.wait_for(chains, "[1]");
+    }
+    shop.wait_for("ip -6 route show dev wharf0", "proto kernel");
+    for repair in ["the forwarding of eth0", "the route to"] {
+        shop.wait_for("wharf events -A --timeline", repair);
     }
     shop.ok("wharf restart web --wait; echo nft -f /etc/saved.nft >/etc/network.sh");
     hosts.host(1).shut_down();
@@ -32,6 +38,7 @@ fn saved_rule_set_loads_and_its_outdated_rules_are_replaced() {
     hosts.wait_until_up();
     all_reach_each_other(&hosts);
     shop.wait_for(chains, "[1]");
+    shop.wait_for("echo [$(wharf events -A --timeline | grep -c 'has booted')]", "[1]");
     hosts.end();
 }
 

@@ -500,6 +500,7 @@ impl Session {
         let mut health = model::NodeHealth { overdue_certificate, ..self.host.health() };
         (health.symptoms.clock, health.symptoms.leaderless_for) = (Some(now), self.leaderless_for.flatten());
         health.symptoms.facts = Some(self.facts());
+        health.symptoms.changes = std::mem::take(&mut self.host.symptoms.lock().changes);
         Some(Usage { obstacle: self.host.network_problem(), health, ..used })
     }
 

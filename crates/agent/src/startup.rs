@@ -68,8 +68,13 @@ pub(crate) fn recover(
     let latest = records.iter().flatten().map(Record::latest).max().filter(|at| *at > Timestamp(0));
     let path = config.clock_path();
     host::make_dir(&config.run_dir)?;
+    // A boot empties the folder of the clock.
+    let has_booted = !path.exists() && config.directory_path().exists();
     let clock = Clock::open(&path, latest).map_err(|source| Error::Clock { path, source })?;
     let host = Host::open(Arc::clone(&config), node, subnet, runtime, clock)?;
+    if has_booted {
+        host.note_change("has booted".to_owned());
+    }
     let path = config.lease_path();
     let (lease, leased_until) =
         LeaseFile::open(&path, clock).map_err(|source| Error::Lease { path, source })?;

@@ -90,6 +90,8 @@ pub struct Symptoms {
     /// The time between the previous session of the agent and this one.
     pub leaderless_for: Option<Millis>,
     pub facts: Option<HostFacts>,
+    /// A boot or repairs since the last heartbeat, as texts for [`crate::EventKind::NodeChanged`].
+    pub changes: Vec<String>,
 }
 
 /// A resource of a host that has been nearly exhausted for a while.

@@ -5,13 +5,17 @@
 //! `accept_ra` of their links therefore changes from 1 (unless the host forwards) to 2 (always) first. Source:
 //! Documentation/networking/ip-sysctl.rst of Linux.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, net::Ipv4Addr, path::Path};
 
 use crate::{
     error::Error,
     host::enable_sysctl,
     ip::IpVersion,
-    netlink::link::{LOOPBACK, Link},
+    netlink::{
+        Socket,
+        link::{self, LOOPBACK, Link},
+        route,
+    },
 };
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -60,6 +64,34 @@ pub(crate) fn closed_links(state_dir: &Path, links: &[Link]) -> Result<Vec<(IpVe
         );
     }
     Ok(closed)
+}
+
+/// Returns the links of the host on which forwarding is kept on: the closed ones, which forward only for sandboxes, and
+/// the one with the host's address if it forwards now. An administrator may have switched it off for all others.
+pub(crate) fn uplinks(
+    socket: &mut Socket,
+    own: Option<Ipv4Addr>,
+    closed: &[(IpVersion, String)],
+) -> Result<Vec<String>, Error> {
+    let held = route::addresses(socket, IpVersion::V4)?.into_iter().find(|held| Some(held.address) == own);
+    let is_uplink = |link: &Link| {
+        closed.contains(&(IpVersion::V4, link.name.clone()))
+            || held.is_some_and(|held| held.link == link.index) && !is_off_for(&link.name)
+    };
+    Ok(link::list(socket)?.into_iter().filter(is_uplink).map(|link| link.name).collect())
+}
+
+/// Whether a link exists, and drops the IPv4 packets that it would have to forward. IPv6 has no such setting.
+pub(crate) fn is_off_for(link: &str) -> bool {
+    fs::read_to_string(setting_of(link)).is_ok_and(|value| value.trim() == "0")
+}
+
+pub(crate) fn enable_for(link: &str) -> Result<(), Error> {
+    enable_sysctl(setting_of(link).into())
+}
+
+fn setting_of(link: &str) -> String {
+    format!("/proc/sys/net/ipv4/conf/{link}/forwarding")
 }
 
 /// Whether an administrator has disabled IPv6. An unreadable setting does not count: the process may lack descriptors.

@@ -50,6 +50,8 @@ pub struct Network {
     firewall: Mutex<Firewall>,
     /// Earlier subnets that still have sandboxes.
     former: Vec<Subnet>,
+    /// See [`forwarding::uplinks`].
+    uplinks: Vec<String>,
     /// `None` without an overlay, or if the kernel cannot encrypt.
     encrypted_tunnel: Option<EncryptedTunnel>,
     /// `None` without an overlay, or without the permission for raw sockets.
@@ -132,6 +134,8 @@ impl Network {
             tunnel_config,
             new_sandboxes: config.new_sandboxes,
         };
+        let own_address = config.overlay.map(|overlay| overlay.address);
+        let uplinks = forwarding::uplinks(&mut socket, own_address, &base_config.closed_links)?;
         if pins.is_empty() && host::find_bridge(&mut socket, &names)?.is_none() {
             crate::firewall::remove_saved(&names)?;
         }
@@ -166,6 +170,7 @@ impl Network {
             balancer,
             firewall: Mutex::new(firewall),
             former,
+            uplinks,
             encrypted_tunnel,
             connected: Mutex::new(None),
             excluded: Mutex::new(Vec::new()),

@@ -40,6 +40,16 @@ pub(crate) struct LoadBalancerConfig {
     pub(crate) policies: Option<Arc<Policies>>,
 }
 
+fn repair(host: &Host) -> Result<(), network::Error> {
+    let restored = host.network.repair()?;
+    if !restored.is_empty() {
+        let change = format!("has restored {}, which another program had removed", restored.join(" and "));
+        tracing::warn!("this node {change}");
+        host.note_change(change);
+    }
+    Ok(())
+}
+
 /// Starts the task. It ends when the returned sender is dropped.
 pub(crate) fn spawn(
     host: Host,
@@ -73,7 +83,7 @@ pub(crate) fn spawn(
                     Order { serial, services: Arc::clone(&services), directory: Arc::clone(&directory) };
                 let publish = move |host: &Host| {
                     // A failed repair must not keep stopped replicas in the load balancer.
-                    let repaired = if repairs { host.network.repair() } else { Ok(()) };
+                    let repaired = if repairs { repair(host) } else { Ok(()) };
                     // Without other hosts, the replicas of this one still need their ports.
                     let connected = new_directory.map_or(Ok(()), |directory| host.connect(&directory));
                     // Before the ports, which lead to new replicas.

@@ -105,6 +105,14 @@ impl Host {
         }
     }
 
+    /// Has the next heartbeat add an event to the timeline. The text continues the name of the node.
+    pub(crate) fn note_change(&self, change: String) {
+        let changes = &mut self.symptoms.lock().changes;
+        if !changes.contains(&change) {
+            changes.push(change);
+        }
+    }
+
     /// Measures the copies of volumes until the agent ends. That takes at most half a percent of the time.
     pub(crate) async fn measure_volumes(self) {
         loop {

@@ -4,9 +4,15 @@
 //! a node gets a lease only after it has received its current assignments. Otherwise a node that was given up, and
 //! whose agent has restarted since, would start replicas again that were replaced elsewhere.
 
-use model::{HostFacts, NodeId, NodeInfo, Timestamp, Usage};
+use model::{Event, EventKind, HostFacts, Millis, NodeId, NodeInfo, Timestamp, Usage};
 
 use crate::{Codec, Effect, Manager, SessionId};
+
+/// Limits of the events that one node reports. A program that undoes each repair must not fill the timeline.
+const CHANGE_WINDOW: Millis = Millis::from_secs(3_600);
+const MAX_CHANGES: usize = 30;
+const MAX_EQUAL_CHANGES: usize = 3;
+const MAX_CHANGE_BYTES: usize = 300;
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn heartbeat(
@@ -23,6 +29,9 @@ impl<C: Codec> Manager<C> {
             if let Some(facts) = usage.health.symptoms.facts.take() {
                 self.store_facts(now, node, facts);
             }
+            for change in std::mem::take(&mut usage.health.symptoms.changes).into_iter().take(MAX_CHANGES) {
+                self.record_change(now, node, change);
+            }
             // The time itself would publish a new view for each heartbeat.
             if let Some(clock) = usage.health.symptoms.clock.take() {
                 let ahead_s = (clock.0 / 1_000) as i64 - (self.clock.wall().0 / 1_000) as i64;
@@ -31,6 +40,23 @@ impl<C: Codec> Manager<C> {
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }
         self.reads.add_heartbeat(session, number);
+    }
+
+    fn record_change(&mut self, now: Timestamp, node: NodeId, mut change: String) {
+        change.truncate(change.floor_char_boundary(MAX_CHANGE_BYTES));
+        let state = self.proposed_state();
+        let Some(name) = state.node(node).map(|known| known.info.name.clone()) else { return };
+        let recent = state.events().rev().take_while(|event| now.since(event.at) < CHANGE_WINDOW);
+        let earlier = Vec::from_iter(recent.filter_map(|event| match &event.kind {
+            EventKind::NodeChanged { node: of, change, .. } if *of == node => Some(change),
+            _ => None,
+        }));
+        if earlier.len() < MAX_CHANGES
+            && earlier.iter().filter(|it| ***it == change).count() < MAX_EQUAL_CHANGES
+        {
+            let kind = EventKind::NodeChanged { node, name, change };
+            self.record_events(vec![Event { at: now, service: None, kind }]);
+        }
     }
 
     fn store_facts(&mut self, now: Timestamp, node: NodeId, facts: HostFacts) {

@@ -195,11 +195,22 @@ pub(crate) fn put_direct_route(
     to: Ipv4Addr,
     source: Ipv4Addr,
 ) {
+    put_link_route(batch, version, index, Subnet::of_one(to), source);
+}
+
+/// Adds a route to a subnet on a link, or replaces the existing one.
+pub(crate) fn put_link_route(
+    batch: &mut Batch,
+    version: IpVersion,
+    index: u32,
+    to: Subnet,
+    source: Ipv4Addr,
+) {
     let flags = flag::CREATE | flag::REPLACE;
-    let mut header = route_header(version, version.prefix(Subnet::of_one(to)), 0);
+    let mut header = route_header(version, version.prefix(to), 0);
     header[6] = uapi::SCOPE_LINK;
-    batch.add("set the route to an address on a link", uapi::NEWROUTE, flags, &header, |route| {
-        route.bytes(uapi::RTA_DST, &version.octets(to));
+    batch.add("set the route to addresses on a link", uapi::NEWROUTE, flags, &header, |route| {
+        route.bytes(uapi::RTA_DST, &version.octets(to.network()));
         route.bytes(uapi::RTA_PREFSRC, &version.octets(source));
         route.u32(uapi::RTA_OIF, index);
     });

@@ -19,7 +19,9 @@ impl Network {
     /// Restores objects that other programs removed: the bridge, its addresses and ports, kernel settings, the pins of
     /// sandboxes, and routes to other hosts. Costs a few milliseconds if nothing is missing. [`Network::publish`]
     /// restores the firewall rules. After [`Error::Ipv6Disabled`], the network has to be opened again.
-    pub fn repair(&self) -> Result<(), Error> {
+    ///
+    /// Returns the repairs of the bridge and of forwarding, in words.
+    pub fn repair(&self) -> Result<Vec<String>, Error> {
         let _open = self.require_open()?;
         if self.has_ipv6() && forwarding::is_ipv6_disabled() {
             return Err(Error::Ipv6Disabled);
@@ -36,17 +38,42 @@ impl Network {
         }
         let ports: Vec<_> = pins.values().map(|held| (held.pin.port.clone(), held.pin.address)).collect();
         drop(pins);
+        let mut restored = Vec::new();
+        for link in
+            self.uplinks.iter().chain([&self.names.bridge]).filter(|link| forwarding::is_off_for(link))
+        {
+            forwarding::enable_for(link)?;
+            restored.push(format!("the forwarding of {link}"));
+        }
         if self.factory.repair_bridge(&self.config, &self.former)? {
-            tracing::warn!(bridge = self.names.bridge, "the bridge was missing and is restored");
+            restored.push(format!("the bridge {}", self.names.bridge));
             // Pooled sandboxes are connected to the old bridge.
             self.pool.discard();
             self.pool.refill();
         }
         self.repair_ports(&ports)?;
-        match &*self.connected.lock() {
-            Some(connected) => self.update_tunnels(connected).map(drop),
-            None => Ok(()),
+        restored.extend(self.repair_bridge_routes()?.iter().map(|subnet| format!("the route to {subnet}")));
+        if let Some(connected) = &*self.connected.lock() {
+            self.update_tunnels(connected)?;
         }
+        Ok(restored)
+    }
+
+    /// Returns the subnets whose route was missing. Writing an address again restores its route only for IPv6.
+    fn repair_bridge_routes(&self) -> Result<Vec<Subnet>, Error> {
+        let bridge = self.factory.bridge().index;
+        let mut host = self.factory.host();
+        let routes = route::routes(&mut host, IpVersion::V4)?;
+        let is_missing =
+            |subnet: &Subnet| !routes.iter().any(|it| it.destination == *subnet && it.link == Some(bridge));
+        let missing =
+            Vec::from_iter(self.former.iter().copied().chain([self.config.subnet]).filter(is_missing));
+        for subnet in &missing {
+            host.change(|batch| {
+                route::put_link_route(batch, IpVersion::V4, bridge, *subnet, subnet.gateway())
+            })?;
+        }
+        Ok(missing)
     }
 
     fn repair_ports(&self, ports: &[(String, Ipv4Addr)]) -> Result<(), Error> {

@@ -2902,6 +2902,9 @@ pub struct Symptoms {
     pub facts: ::core::option::Option<HostFacts>,
     #[prost(bool, tag = "14")]
     pub is_volume_disk_filling: bool,
+    /// A boot or repairs since the last heartbeat, as texts for events.
+    #[prost(string, repeated, tag = "15")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -176,6 +176,7 @@ table::conversions! {
         is_disk_filling: same,
         is_volume_disk_filling: same,
         free_inodes: same,
+        changes: same,
         cpu_pressure: optional,
         memory_pressure: optional,
         volume_sizes as volume_bytes: with(

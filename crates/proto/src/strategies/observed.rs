@@ -287,6 +287,7 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         is_disk_filling: cpu > memory,
                         is_volume_disk_filling: cpu < memory,
                         free_inodes: Some(memory),
+                        changes: vec![cpu.to_string()],
                         cpu_pressure: Some(model::Pressure { used_percent: 97, services: Vec::new() }),
                         memory_pressure: None,
                         volume_sizes: [(model::CopyId(cpu), Bytes(memory))].into(),
