@@ -2,6 +2,94 @@
 
 use tests::{Hosts, project::Project};
 
+/// Answers 500 while the container has /fail, which a start removes, or while `$DB` does not answer.
+const SERVE: &str = r#"rm -f /fail; mkdir -p /www/cgi-bin; cd /www; cat >cgi-bin/page <<'END'
+#!/bin/sh
+if [ -e /fail ] || { [ "$DB" ] && ! busybox timeout 1 busybox wget -qO /dev/null "$DB"; }; then code=500; fi
+printf "HTTP/1.0 ${code:-200} X\r\n\r\n"
+END
+busybox chmod +x cgi-bin/page; exec busybox httpd -f -p 8000"#;
+
+/// Prints the distinct statuses of twenty requests, such as `[200 500]`.
+const VISITS: &str = "echo [$(curl -s -m 3 -o /dev/null -w '%{http_code}\\n' -H 'Host: shop.test' \
+                      '127.0.0.1/cgi-bin/page?[1-20]' | sort -u)]";
+
+/// Deploys a site. `more` continues its service.
+fn deploy<'a>(hosts: &'a Hosts, more: &str) -> Project<'a> {
+    let shop = Project::on(hosts.host(1));
+    std::fs::write(hosts.host(1).path("/srv/shop/serve"), SERVE).expect("a file");
+    shop.write(&format!(
+        "
+  web:
+    <<: *idle
+    command: sh /serve
+    volumes: ['./serve:/serve:ro']
+    x-wharf:
+      routes: [{{host: shop.test, port: 8000, tls: none}}]
+      repairs: {{avoid: true}}
+    {more}"
+    ));
+    shop.ok("wharf up -d");
+    shop.wait_for(VISITS, "[200]");
+    shop
+}
+
+#[test]
+fn unhealthy_replicas_are_restarted_with_their_files() {
+    let hosts = Hosts::start(1);
+    let shop =
+        deploy(&hosts, "scale: 2\n    healthcheck: {test: '! test -e /fail', interval: 1s, timeout: 5s}");
+    shop.ok("for slot in 1 2; do wharf exec web.$slot -- touch /fail /kept; done");
+    for slot in 1..=2 {
+        shop.wait_for("wharf events --timeline --since 1h", &format!("slot {slot}: restarted by wharf"));
+        shop.wait_for(
+            &format!("wharf exec web.{slot} -- test -e /kept -a ! -e /fail && echo repaired"),
+            "repaired",
+        );
+    }
+    shop.wait_for(VISITS, "[200]");
+    hosts.end();
+}
+
+#[test]
+fn a_replica_with_errors_loses_its_traffic_until_it_works_again() {
+    let hosts = Hosts::start(1);
+    let shop = deploy(&hosts, "scale: 3");
+    shop.ok("wharf exec web.2 -- touch /fail");
+    shop.wait_for(&format!("{VISITS}; wharf events"), "web.2 on host-1 fails while others work");
+    shop.wait_for(&format!("echo $({VISITS}; {VISITS}; {VISITS})"), "[200] [200] [200]");
+    shop.ok("wharf exec web.2 -- rm /fail");
+    shop.wait_for(&format!("{VISITS}; wharf status | grep -q avoid || echo over"), "over");
+
+    shop.ok(
+        "sed -i 's/avoid: true/avoid: false/' compose.yaml; wharf up -d; wharf exec web.2 -- touch /fail",
+    );
+    shop.says(&format!("for _ in 1 2 3 4 5; do {VISITS}; done | tail -n 2"), 0, &["500"]);
+    hosts.end();
+}
+
+#[test]
+fn an_outage_names_its_route_and_its_cause_and_stays_in_the_timeline() {
+    let hosts = Hosts::start(3);
+    let shop = deploy(
+        &hosts,
+        "environment: {DB: 'http://db/etc/hostname'}
+    depends_on: [db]
+    deploy: {placement: {constraints: [node.hostname==host-1]}}
+  db: {<<: *idle, command: busybox httpd -f -h /, deploy: {placement: {constraints: [node.hostname==host-3]}}}",
+    );
+    hosts.host(3).shut_down();
+    shop.wait_for(&format!("{VISITS}; wharf status | grep host-3"), "requests to shop.test fail");
+    shop.wait_for("wharf events", "critical: route shop.test: requests fail: caused by node host-3");
+    hosts.host(3).boot();
+    hosts.wait_until_up();
+    hosts.host(1).stop("server");
+    hosts.host(1).start("server");
+    shop.wait_for(VISITS, "[200]");
+    shop.wait_for(&format!("{VISITS}; wharf events"), "resolved: route shop.test: requests fail: it lasted");
+    hosts.end();
+}
+
 #[test]
 fn an_undo_returns_to_what_ran_before() {
     let hosts = Hosts::start(1);

@@ -363,6 +363,7 @@ impl<C: Codec> Manager<C> {
             networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
             admits_peers: self.directory.gaps.admits_peers(&service.key),
+            keeps_outliers: !service.spec.repairs.avoid,
         }
     }
 

@@ -16,6 +16,8 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn proxy_reported(&mut self, now: Timestamp, session: SessionId, report: ProxyReport) {
         if let Some(node) = self.sessions.heard(session, now) {
             self.observed
+                .change_if(|observed| observed.record_outliers(&self.state, now, node, &report.routes));
+            self.observed
                 .change_if(|observed| observed.route_errors.record(&self.state, now, node, report.routes));
             self.sessions.set_draining(session, report.draining);
             self.responses_reported(now, report.responses);

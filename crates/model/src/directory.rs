@@ -119,6 +119,8 @@ pub struct ListedService {
     pub holds: bool,
     /// Whether connections by name reach unready replicas in spite of `holds`, because these may need their peers.
     pub admits_peers: bool,
+    /// The opposite of [`crate::Repairs::avoid`].
+    pub keeps_outliers: bool,
     /// Whether its replicas are known to open a TCP port. New ones without a probe are ready only when they have, too.
     pub listens: bool,
     /// See [`crate::ServiceSpec::aliases`].

@@ -190,6 +190,8 @@ kinds! {
     Unplaced = "unplaced", "No node for replicas";
     /// Replicas are not ready for another reason.
     NotReady = "not-ready", "Replicas not ready";
+    /// A ready replica answers with errors, and proxies send its requests to the others.
+    ReplicaAvoided = "replica-avoided", "Replica answers with errors";
     RunFailed = "run-failed", "Job failed";
     RunMissed = "run-missed", "Scheduled run missed";
     RouteFailed = "route-failed", "Route failed";

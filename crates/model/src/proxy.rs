@@ -133,6 +133,8 @@ pub struct RouteSample {
     pub route: String,
     /// The share of errors and time-outs. Each client has the same weight, however many requests it sends.
     pub failed_percent: u8,
+    /// The replicas of the service that the proxy avoids, because they fail while others work.
+    pub outliers: Vec<Ipv4Addr>,
 }
 
 /// The number of responses to the requests that were sent to one revision.

@@ -9,8 +9,8 @@ use std::{
 use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
     ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
-    ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns,
-    ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
+    Repairs, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs, Schedule,
+    ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -49,6 +49,7 @@ pub struct ServiceSpec {
     /// Services of any namespace with a common network may connect to each other, and find each other by name.
     pub networks: Vec<Name>,
     pub backup: BackupPolicy,
+    pub repairs: Repairs,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -81,6 +82,7 @@ impl ServiceSpec {
             aliases: Vec::new(),
             networks: Vec::new(),
             backup: BackupPolicy::default(),
+            repairs: Repairs::default(),
             template,
         }
     }
@@ -135,6 +137,7 @@ impl ServiceSpec {
             aliases,
             networks,
             backup,
+            repairs,
             template: _,
         } = self;
         let settings = [
@@ -158,6 +161,7 @@ impl ServiceSpec {
             (*container_files != new.container_files, "`containerFiles`"),
             (*depends_on_optional != new.depends_on_optional, "optional dependencies"),
             (*check_timing != new.check_timing, "`checkTiming`"),
+            (*repairs != new.repairs, "repairs"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -188,6 +192,7 @@ impl ServiceSpec {
             aliases,
             networks,
             backup,
+            repairs,
             template,
         } = self;
         let access = allow_from.as_deref().map_or(FeatureLevel::FIRST, AllowRule::all_need);
@@ -227,6 +232,7 @@ impl ServiceSpec {
                 FeatureLevel::COMPOSE_SEMANTICS,
             ),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
+            (*repairs != Repairs::default(), FeatureLevel::REPAIRS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),

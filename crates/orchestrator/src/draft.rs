@@ -124,6 +124,10 @@ impl<'a> Draft<'a> {
 
     // Queries.
 
+    pub(crate) fn has_steps(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
     pub(crate) fn wanted_slots(&self) -> impl Iterator<Item = Slot> + use<> {
         self.wanted.slots.iter().map(|(slot, _)| *slot).collect::<Vec<_>>().into_iter()
     }
@@ -290,6 +294,12 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn instruct(&mut self, instruction: Instruction) {
         self.steps.push(Step::Instruct(instruction.after(self.service.instruction, self.now)));
+    }
+
+    /// Restarts the replica of a slot in place.
+    pub(crate) fn repair(&mut self, slot: Slot, reason: String) {
+        self.steps.push(Step::Repair { slot, reason });
+        self.instruct(Instruction { slot: Some(slot), ..Instruction::of(model::Operation::Restart) });
     }
 
     /// Creates a replica, unless the script of the slot has run.

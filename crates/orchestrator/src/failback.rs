@@ -45,7 +45,9 @@ pub(crate) fn awaited_until(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Opt
 
 /// Whether a command would have to wait for the node. The number of an instruction is its time.
 fn misses_instruction(draft: &Draft<'_>, replica: &SlotReplica<'_>, down_since: Timestamp) -> bool {
-    draft.service.instruction.number > replica.observed.map_or(down_since.0, |seen| seen.instruction.number)
+    let last = draft.service.instruction;
+    last.slot.is_none_or(|only| only == replica.slot)
+        && last.number > replica.observed.map_or(down_since.0, |seen| seen.instruction.number)
 }
 
 /// Whether a replica is the first in its slot, and only the absence of its node is a reason to replace it.

@@ -26,6 +26,7 @@
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors.
 //! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
+//! `unhealthy` restarts replicas that hang.
 
 mod clearing;
 mod counts;
@@ -50,6 +51,7 @@ mod shared_volumes;
 mod slot_replica;
 mod stages;
 mod startup;
+mod unhealthy;
 mod waiting;
 mod wanted;
 
@@ -125,5 +127,6 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
         waiting_on: vec![WaitingOn::Stage { state: doubt.reason }],
         wake_at: Some(doubt.until),
     });
-    doubt.unwrap_or_default().and(Outlook::of(draft))
+    let repair = Outlook { waiting_on: Vec::new(), wake_at: unhealthy::restart(draft) };
+    doubt.unwrap_or_default().and(repair).and(Outlook::of(draft))
 }

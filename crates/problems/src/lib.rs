@@ -64,6 +64,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(symptoms::problems(view, now))
         .chain(of_volumes)
         .chain(of_workloads)
+        .chain(requests::avoided_replicas(view, now))
         .chain(tokens::problems(&view.state, now))
         .chain(failing_receivers(view, now))
         .chain(others);

@@ -1,11 +1,11 @@
 //! The problems of routes and published ports whose requests fail, whatever the cause. A known cause absorbs them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase,
-    Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
+    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Release,
+    RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ErrorPeriod;
 
@@ -48,6 +48,9 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
             && is_out(view, &service.key, now)
             && let Some(cause) = problems[..known]
                 .iter_mut()
+                .filter(|it| {
+                    matches!(it.subject, Subject::Service(_) | Subject::Node(_) | Subject::Volume(_))
+                })
                 .find(|it| it.severity == Severity::Critical && it.is_about(&service.key))
         {
             for route in service.spec.routes.iter().filter(|route| route.redirect.is_none()) {
@@ -67,6 +70,28 @@ fn absorb(cause: &mut Problem, service: &Service, failing: Subject) {
     {
         cause.failing_routes.push(FailingRoute { service, name });
     }
+}
+
+/// Returns a problem for each replica that proxies avoid. Those of one service have the same id.
+pub(super) fn avoided_replicas(view: &View, now: Timestamp) -> impl Iterator<Item = Problem> {
+    BTreeSet::from_iter(view.observed.outliers(now)).into_iter().filter_map(|id| {
+        let replica = view.state.replica(id)?;
+        let key = &view.state.service(&replica.service).filter(|it| it.spec.repairs.avoid)?.key;
+        let node = view.state.node_name(replica.node?);
+        let reason =
+            format!("{}.{} on {node} fails while others work, so routes avoid it", key.name, replica.slot);
+        let command = format!("wharf logs {key} --replica {id}");
+        Some(Problem {
+            logs: Some(ProblemLogs { replica: Some(id), ..ProblemLogs::default() }),
+            ..Problem::new(
+                ProblemKind::ReplicaAvoided,
+                Severity::Warning,
+                Subject::Service(key.clone()),
+                reason,
+                command,
+            )
+        })
+    })
 }
 
 /// Returns each port whose test fails, with its nodes.

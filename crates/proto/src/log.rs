@@ -221,6 +221,9 @@ impl From<&Step> for v1::Step {
             }
             Step::Run(step) => Kind::Run(step.into()),
             Step::Stage(progress) => Kind::Stage(wire::Stage { progress: progress.as_ref().map(Into::into) }),
+            Step::Repair { slot, reason } => {
+                Kind::Repair(v1::event::Repaired { slot: slot.get(), reason: reason.clone() })
+            }
             Step::Instruct(instruction) => Kind::Instruct(instruction.into()),
             Step::Maintenance(text) => Kind::Maintenance(wire::Maintenance { text: text.clone() }),
         };
@@ -259,6 +262,9 @@ impl TryFrom<v1::Step> for Step {
             Kind::Target(target) => Step::Target { id: ReplicaId(target.id), node: target.node.map(NodeId) },
             Kind::Run(step) => Step::Run(step.try_into().within("run")?),
             Kind::Stage(stage) => Step::Stage(field::optional(stage.progress, "stage.progress")?),
+            Kind::Repair(repair) => {
+                Step::Repair { slot: field::slot(repair.slot).within("repair")?, reason: repair.reason }
+            }
             Kind::Instruct(instruction) => Step::Instruct(instruction.try_into().within("instruct")?),
             Kind::Maintenance(maintenance) => Step::Maintenance(maintenance.text),
         })

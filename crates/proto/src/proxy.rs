@@ -63,6 +63,7 @@ table::conversions! {
         service: required,
         route: same,
         failed_percent: ranged(0..=100),
+        outliers as outliers_ipv4: each(ipv4),
     }
 
     Responses as v1::Responses {

@@ -20,6 +20,7 @@ table::enums! {
     zero is the default:
     SessionAffinity { None, ClientAddress }
     OnDrain { Wait, Move }
+    RestartUnhealthy { Auto, Always, Never }
     OnPartition { Continue, Stop }
 }
 
@@ -71,6 +72,7 @@ table::conversions! {
         dual_stack: same,
         prefer_local: same,
         backup: unless_default,
+        repairs: unless_default,
         serve_unready: same,
         routes: list,
         aliases: same,
@@ -78,6 +80,11 @@ table::conversions! {
         container_files: value(v1::ContainerFiles),
         networks: each(parsed),
         template: required,
+    }
+
+    model::Repairs as v1::Repairs {
+        restart: value(v1::RestartUnhealthy),
+        avoid: same,
     }
 
     PlacementRules as v1::PlacementRules {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -126,13 +126,18 @@ impl Counters {
         self.clients.entry((service.clone(), route.name())).or_default().0.clone()
     }
 
-    pub fn take_samples(&mut self) -> Vec<RouteSample> {
+    pub fn take_samples(&mut self, outliers: &[(&ServiceKey, Ipv4Addr)]) -> Vec<RouteSample> {
         self.clients.retain(|_, (verdicts, _)| Arc::strong_count(verdicts) > 1);
         let samples = self.clients.iter_mut().filter_map(|((service, route), (verdicts, recent))| {
             Some(RouteSample {
                 failed_percent: verdicts.take(recent)?,
                 service: service.clone(),
                 route: route.clone(),
+                outliers: outliers
+                    .iter()
+                    .filter(|(of, _)| *of == service)
+                    .map(|(_, address)| *address)
+                    .collect(),
             })
         });
         samples.collect()

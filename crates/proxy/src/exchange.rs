@@ -137,9 +137,17 @@ impl Exchange {
 
     /// Counts the verdict now, so that nothing changes it later.
     pub fn settle(&mut self) {
-        let verdicts = self.target.as_ref().and_then(|target| target.verdicts.as_ref());
-        if let (Some(verdict), Some(verdicts)) = (self.verdict.take(), verdicts) {
-            verdicts.add(verdict);
+        let (Some(verdict), Some(target)) = (self.verdict.take(), &self.target) else { return };
+        let Some(verdicts) = &target.verdicts else { return };
+        verdicts.add(verdict);
+        let Some(entry) = self.entry.as_ref().filter(|entry| !entry.listed.keeps_outliers) else { return };
+        let siblings =
+            entry.targets().filter(|it| it.revision == target.revision && it.replica.id != target.replica.id);
+        match verdict {
+            Verdict::Answered => target.replica.results.add_success(self.started),
+            Verdict::Failed => {
+                target.replica.results.add_failure(self.started, siblings.map(|it| &it.replica.results))
+            }
         }
     }
 }

@@ -104,8 +104,11 @@ impl Outgoing {
         let score = |target: &Arc<Target>| {
             let is_usable = !tried.contains(&target.replica.id)
                 && self.entry.opens(self.origin.client, Some(target.address.port()));
-            is_usable
-                .then(|| Score { is_avoided: target.replica.avoided.lasts(now), load: target.replica.load() })
+            let is_paused = target.replica.results.pause.lasts(now) && !self.entry.listed.keeps_outliers;
+            is_usable.then(|| Score {
+                is_avoided: is_paused || target.replica.avoided.lasts(now),
+                load: target.replica.load(),
+            })
         };
         let works = |target: &&Arc<Target>| score(target).is_some_and(|score| !score.is_avoided);
         let groups = &self.entry.groups;

@@ -24,6 +24,7 @@ mod forward;
 mod forward_auth;
 mod limits;
 mod linger;
+mod outliers;
 #[cfg(test)]
 mod reference_client;
 mod replicas;
@@ -182,7 +183,8 @@ impl Proxy {
 
     /// Returns the results of clients since the previous call, for the routes that had any.
     pub fn take_samples(&self) -> Vec<RouteSample> {
-        self.0.state.lock().1.take_samples()
+        let (replicas, counters) = &mut *self.0.state.lock();
+        counters.take_samples(&replicas.outliers())
     }
 
     pub fn status(&self) -> Status {

@@ -16,6 +16,8 @@ use std::{
 use model::{ProxyConfig, RevisionNumber, ServiceKey};
 use tokio::time::Instant;
 
+use crate::outliers::Results;
+
 /// The state of a replica that all threads share.
 #[derive(Default)]
 pub(crate) struct Replica {
@@ -28,6 +30,7 @@ pub(crate) struct Replica {
     pub avoided: Period,
     /// Set after it closed a young connection without announcing that.
     pub closes_early: Period,
+    pub results: Results,
 }
 
 impl Replica {
@@ -71,7 +74,7 @@ impl Drop for Claim {
 #[derive(Default)]
 pub(crate) struct Period(AtomicU64);
 
-static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+pub(crate) static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 impl Period {
     pub fn begin(&self, length: Duration) {
@@ -129,6 +132,11 @@ impl Replicas {
             .iter()
             .filter(|(_, replica)| replica.load() > 0)
             .map(|((_, service, revision), _)| (service, *revision))
+    }
+
+    pub fn outliers(&self) -> Vec<(&ServiceKey, Ipv4Addr)> {
+        let outliers = self.current.iter().filter(|(_, replica)| replica.results.is_outlier());
+        outliers.map(|((address, service, _), _)| (service, *address)).collect()
     }
 
     fn forget_drained(&mut self) {

@@ -432,6 +432,11 @@ pub enum Step {
     Maintenance(Option<String>),
     /// Sets [`model::Service::instruction`].
     Instruct(model::Instruction),
+    /// Records why the next step restarts a slot.
+    Repair {
+        slot: Slot,
+        reason: String,
+    },
 }
 
 impl Step {
@@ -440,6 +445,7 @@ impl Step {
             Step::Stop { reason: StopReason::VolumesCopied, .. } => FeatureLevel::VOLUMES,
             Step::Scripts(_) => FeatureLevel::SCRIPTS,
             Step::Instruct(_) => FeatureLevel::COMPOSE_SEMANTICS,
+            Step::Repair { .. } => FeatureLevel::REPAIRS,
             Step::PauseByUser => FeatureLevel::PAUSES_BY_USERS,
             Step::Target { .. } => FeatureLevel::SLOT_TARGETS,
             Step::Run(_) => FeatureLevel::RUNS,
@@ -468,6 +474,7 @@ impl Step {
             | Step::Stage(_)
             | Step::Scripts(_)
             | Step::Maintenance(_)
+            | Step::Repair { .. }
             | Step::Instruct(_) => false,
         }
     }

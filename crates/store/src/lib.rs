@@ -27,6 +27,7 @@ pub mod observations;
 mod oidc;
 mod on_write;
 mod outboxes;
+mod outliers;
 mod previews;
 mod pulled_images;
 mod pushed_images;

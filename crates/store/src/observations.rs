@@ -22,6 +22,9 @@ pub struct Observations {
     replicas: OrdMap<ReplicaId, Arc<Observed>>,
     /// When this leader last learned that a container of a replica has survived the OOM kill of one of its processes.
     oom_kills: OrdMap<ReplicaId, Timestamp>,
+    /// The last time at which this leader has seen each replica lose its readiness.
+    lost_readiness: OrdMap<ReplicaId, Timestamp>,
+    pub(crate) outliers: crate::outliers::Outliers,
     nodes: OrdMap<NodeId, NodeReport>,
     image_locations: ImageLocations,
     refusals: Refusals,
@@ -110,6 +113,19 @@ impl Observations {
         self.replicas.insert(observed.replica, Arc::new(observed));
     }
 
+    /// Like [`Observations::observe`], for a report that follows an earlier one and may end the readiness of its replica.
+    pub fn observe_at(&mut self, observed: Observed, now: Timestamp) {
+        let was_ready = self.replica(observed.replica).is_some_and(|before| before.ready_since.is_some());
+        if was_ready && observed.ready_since.is_none() {
+            self.lost_readiness.insert(observed.replica, now);
+        }
+        self.observe(observed);
+    }
+
+    pub fn lost_readiness_at(&self, id: ReplicaId) -> Option<Timestamp> {
+        self.lost_readiness.get(&id).copied()
+    }
+
     pub fn last_oom_kill(&self, id: ReplicaId) -> Option<Timestamp> {
         self.oom_kills.get(&id).copied()
     }
@@ -131,6 +147,9 @@ impl Observations {
         let nodes = nodes.map(|(id, report)| (id, NodeReport { since: to(report.since), ..report }));
         self.nodes = nodes.collect();
         self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
+        self.lost_readiness = self.lost_readiness.iter().map(|(id, at)| (*id, to(*at))).collect();
+        self.outliers =
+            self.outliers.iter().map(|(key, (ids, at))| (key.clone(), (ids.clone(), to(*at)))).collect();
         self.route_errors.translate(&to);
         self.responses.translate(&to);
         self.refusals.translate(to);
@@ -223,6 +242,7 @@ impl Observations {
     pub fn forget(&mut self, id: ReplicaId) {
         self.replicas.remove(&id);
         self.oom_kills.remove(&id);
+        self.lost_readiness.remove(&id);
     }
 
     pub fn set_node(&mut self, id: NodeId, status: NodeStatus, since: Timestamp) {

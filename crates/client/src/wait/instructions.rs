@@ -63,7 +63,7 @@ fn carried_out(given: Instruction, found: &ServiceView, nodes: &[NodeView]) -> V
     }
     let starts = matches!(operation, Operation::Start | Operation::Restart);
     let is_behind = |view: &&ReplicaView| match (&view.observed, view.replica.desired) {
-        _ if view.replica.node.is_none() => false,
+        _ if view.replica.node.is_none() || given.slot.is_some_and(|only| only != view.replica.slot) => false,
         // Its predecessors must have ended too, unless they were given up with their nodes.
         (seen, Desired::Stopped) => {
             given.stops() && is_heard(view, nodes) && !seen.as_ref().is_some_and(Observed::has_ended)

@@ -25,7 +25,10 @@ const REPLACEMENTS: [(&[&str], &str); 6] = [
         "`wharf logs` and `wharf top` show logs and usage, and wharf has metrics for Prometheus",
     ),
     (&["ofelia", "cron"], "a service with `x-wharf: { schedule: \"0 3 * * *\" }` is a scheduled job"),
-    (&["autoheal"], "a liveness probe in `x-wharf.health` restarts a container that fails it"),
+    (
+        &["autoheal"],
+        "wharf restarts unhealthy containers; those with data need `x-wharf: {repairs: {restart: always}}`",
+    ),
 ];
 
 const GENERAL: &str = "routes replace proxies, `wharf apply` updaters, jobs schedulers, and `wharf logs` and wharf's metrics \

@@ -1,4 +1,4 @@
-//! `healthcheck` as probes. As under Compose, a failing check restarts nothing; it only keeps traffic away.
+//! `healthcheck` as probes. A failing check keeps traffic away. Only the leader restarts a replica for it.
 //!
 //! Nodes run a probe after short pauses until its first success, so a long `interval` does not delay an update.
 //! `checkTiming` gives a container that initializes Docker's times instead. It is not part of the template.

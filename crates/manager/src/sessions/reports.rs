@@ -118,7 +118,7 @@ impl<C: Codec> Manager<C> {
                 let now = self.clock.now();
                 self.observed.change().note_oom_kill(one.replica, now);
             }
-            self.observed.change().observe(one);
+            self.observed.change().observe_at(one, self.clock.now());
             self.mark_dirty([service]);
         }
         self.record_events(events);

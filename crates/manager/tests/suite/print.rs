@@ -190,6 +190,7 @@ impl Printer {
             Step::Stage(Some(stage)) => format!("stage {} with {}%", stage.index + 1, stage.traffic),
             Step::Stage(None) => "end of stages".to_owned(),
             Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
+            Step::Repair { slot, reason } => format!("repair slot {slot}: {reason}"),
             Step::Instruct(instruction) => instruction.operation.to_string(),
             Step::Maintenance(text) => format!("maintenance {}", if text.is_some() { "on" } else { "off" }),
             Step::Create { id, slot, revision, desired } => {

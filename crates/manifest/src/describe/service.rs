@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
-use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
+use model::{
+    ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, Repairs, RestartUnhealthy, ServiceSpec,
+    SessionAffinity,
+};
 
 use super::{allow_from, backup, job, placement, probe, route, template};
 use crate::leaf::system::ALIAS;
@@ -210,4 +213,19 @@ fn settings() -> Fields<ServiceSpec> {
             probe::check_timings(),
             lens!(check_timing),
         )
+        .field("repairs", "What wharf does about replicas that run but fail. A change replaces no replica.", repairs(), lens!(repairs))
+}
+
+fn repairs() -> Record<Repairs> {
+    use RestartUnhealthy::{Always, Auto, Never};
+    let fields = Fields::<Repairs>::new()
+        .field(
+            "restart",
+            "Whether a replica is restarted that was ready, and keeps failing its readiness probe. `auto`: only for \
+             containers in `checkTiming`, and not if the replica writes to a volume or may not restart after a crash.",
+            OneOf(&[("auto", Auto), ("always", Always), ("never", Never)]),
+            lens!(restart),
+        )
+        .field("avoid", "Whether routes avoid a replica that answers with errors while others work.", BOOLEAN, lens!(avoid));
+    Record::new("Repairs", "The repairs that wharf makes by itself.", Repairs::default(), fields)
 }

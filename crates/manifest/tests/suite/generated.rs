@@ -152,6 +152,14 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 depends_on: depends_on.clone(),
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
                 depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                repairs: model::Repairs {
+                    restart: [
+                        model::RestartUnhealthy::Auto,
+                        model::RestartUnhealthy::Always,
+                        model::RestartUnhealthy::Never,
+                    ][replicas as usize % 3],
+                    avoid: replicas % 2 == 0,
+                },
                 check_timing: check_timing(&template, replicas),
                 image_policy,
                 allow_from,

@@ -62,6 +62,7 @@ impl ServiceSpec {
             depends_on_start: _,
             depends_on_optional: _,
             check_timing: _,
+            repairs: _,
             image_policy: _,
             image_volumes: _,
             container_files: _,

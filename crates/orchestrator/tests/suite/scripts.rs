@@ -7,7 +7,7 @@
 //! apply web template=2 [replicas= surge= unavailable= order= min-ready= healthy-deadline= progress-deadline=
 //!       on-failure= loss=30s on-partition= needs=disk:ssd after=db after-start=db restart=2 secret=2 route=a.test
 //!       steps=10:5m,50:manual steps=none blue-green=manual:5m after-optional=db await-upgrades=true
-//!       fail-fast=true writes=/data probe=5s files=keep runs=once]
+//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always]
 //!                         omitted fields keep their values, except after: a service that this one depends on
 //! service db              selects the service of the following lines
 //! scale web 5 | undo web 1 | delete web
@@ -18,12 +18,13 @@
 //! respond for 4s 2=5/10   the same after each second
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
 //!                         failing CODE (its sidecar is still being stopped), completed, stopping, removed,
-//!                         saying WORDS; web.*@1 selects all kept replicas of revision 1
+//!                         instructed, saying WORDS; web.*@1 selects all kept replicas of revision 1
 //! advance 30s | set back 10m          set back: the leader sets the time back, and converts its observations
 //! node n1 silent | node n1 ready
 //! node n1 down | node n1 up | drain n1 [30s] | uncordon n1 | label n1 disk=ssd | label n1 disk-
 //! new leader              forgets all observations; a node reports them again once it is ready
 //! placement off | on
+//! upgrade agents          all nodes report the newest feature level
 //! obey                    all agents bring their replicas to the desired states at once
 //! settle                  repeats reconcile and obey until nothing changes
 //! rest                    the same, but the service may still wait for something
@@ -159,6 +160,11 @@ impl Script {
                 self.cluster.observed.translate(|at| Timestamp(at.0 - span.0));
                 self.cluster.now = Timestamp(self.cluster.now.0 - span.0);
             }
+            ["upgrade", "agents"] => {
+                for node in self.cluster.state.nodes() {
+                    self.cluster.observed.set_level(node.info.id, model::FeatureLevel::NEWEST);
+                }
+            }
             ["node", node, status] => self.node(node, status, place),
             ["drain", node] => self.decide(node, NodeChange::Drain { deadline: None, reason: None }),
             ["drain", node, deadline] => {
@@ -225,6 +231,7 @@ impl Script {
                     crate::support::stopped(seen, now);
                     seen.instruction.number = last.number;
                 }
+                ["instructed"] => seen.instruction = last,
                 ["unready"] => crate::support::unready(seen, now),
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),

@@ -74,6 +74,9 @@ pub struct ServiceSpec {
     /// level 23. It is no value of the enum, because earlier clients cannot read a service with an unknown one.
     #[prost(bool, tag = "28")]
     pub takes_last_image: bool,
+    /// Absent for the default. Since feature level 23.
+    #[prost(message, optional, tag = "29")]
+    pub repairs: ::core::option::Option<Repairs>,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -91,6 +94,15 @@ pub mod service_spec {
         #[prost(message, tag = "15")]
         Job(super::JobSpec),
     }
+}
+/// The repairs that wharf makes by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Repairs {
+    #[prost(enumeration = "RestartUnhealthy", tag = "1")]
+    pub restart: i32,
+    /// Whether proxies avoid a replica that answers with errors while others work.
+    #[prost(bool, tag = "2")]
+    pub avoid: bool,
 }
 /// Determines when and how often the template of a job runs to completion.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1112,6 +1124,37 @@ pub struct ReportedSpec {
     pub ports: ::prost::alloc::vec::Vec<Port>,
     #[prost(message, optional, tag = "3")]
     pub exposure: ::core::option::Option<Exposure>,
+}
+/// Whether a replica is restarted that was ready, and keeps failing its readiness probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RestartUnhealthy {
+    /// Only for containers in `check_timing`, without lasting data, and with a policy that restarts them after a crash.
+    Auto = 0,
+    Always = 1,
+    Never = 2,
+}
+impl RestartUnhealthy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Auto => "RESTART_UNHEALTHY_AUTO",
+            Self::Always => "RESTART_UNHEALTHY_ALWAYS",
+            Self::Never => "RESTART_UNHEALTHY_NEVER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESTART_UNHEALTHY_AUTO" => Some(Self::Auto),
+            "RESTART_UNHEALTHY_ALWAYS" => Some(Self::Always),
+            "RESTART_UNHEALTHY_NEVER" => Some(Self::Never),
+            _ => None,
+        }
+    }
 }
 /// Determines whether a run may start while another run of the same job is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -4355,6 +4398,9 @@ pub struct RouteSample {
     /// The share of errors and time-outs, with the same weight for each client.
     #[prost(uint32, tag = "3")]
     pub failed_percent: u32,
+    /// The replicas of the service that the proxy avoids, because they fail while others work.
+    #[prost(fixed32, repeated, tag = "4")]
+    pub outliers_ipv4: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRoutesRequest {
@@ -6697,7 +6743,7 @@ pub struct Placement {
 pub struct Step {
     #[prost(
         oneof = "step::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub kind: ::core::option::Option<step::Kind>,
 }
@@ -6813,6 +6859,8 @@ pub mod step {
         Scripts(super::ScriptRuns),
         #[prost(message, tag = "17")]
         Instruct(super::Instruction),
+        #[prost(message, tag = "18")]
+        Repair(super::event::Repaired),
     }
 }
 /// A change of the runs of a job or service.
@@ -13205,6 +13253,9 @@ pub mod directory {
         /// Whether connections by name reach unready replicas in spite of `holds`.
         #[prost(bool, tag = "21")]
         pub admits_peers: bool,
+        /// The opposite of `Repairs.avoid`.
+        #[prost(bool, tag = "28")]
+        pub keeps_outliers: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

@@ -178,6 +178,7 @@ fn step() -> impl Strategy<Value = Step> {
         super::stage().prop_map(Step::Stage),
         option::of(text()).prop_map(Step::Maintenance),
         super::state::instruction().prop_map(Step::Instruct),
+        (slot(), text()).prop_map(|(slot, reason)| Step::Repair { slot, reason }),
         super::state::scripts().prop_map(Step::Scripts),
     ]
 }

@@ -413,6 +413,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                     calls_from_virtual_address: serve_unready != dual_stack,
                     is_restricted: dual_stack != prefer_local,
                     admits_peers: dual_stack != serve_unready,
+                    keeps_outliers: dual_stack,
                     ..routing
                 })
             },

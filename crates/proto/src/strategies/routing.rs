@@ -266,6 +266,7 @@ pub(crate) fn proxy_report() -> impl Strategy<Value = ProxyReport> {
             service: it.service.clone(),
             route: "shop.test/api".to_owned(),
             failed_percent: (it.failed % 101) as u8,
+            outliers: vec![(it.total as u32).into()],
         };
         ProxyReport { draining, routes: responses.iter().map(sample).collect(), responses }
     })

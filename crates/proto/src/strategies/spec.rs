@@ -51,6 +51,14 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 image_volumes: if replicas % 7 < 3 { model::ImageVolumes::Keep } else { Default::default() },
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
                 depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                repairs: model::Repairs {
+                    restart: [
+                        model::RestartUnhealthy::Auto,
+                        model::RestartUnhealthy::Always,
+                        model::RestartUnhealthy::Never,
+                    ][replicas as usize % 3],
+                    avoid: replicas % 2 == 0,
+                },
                 check_timing: check_timing(replicas.into()),
                 depends_on,
                 image_policy,

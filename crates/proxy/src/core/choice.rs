@@ -9,7 +9,7 @@ use ring::digest::{SHA256, digest};
 /// How suitable a replica is. Less is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Score {
-    /// Whether it could not be reached a moment ago.
+    /// Whether it could not be reached a moment ago, or fails unlike the others.
     pub is_avoided: bool,
     /// The number of its running requests.
     pub load: u32,

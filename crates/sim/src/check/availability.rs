@@ -212,6 +212,7 @@ impl std::fmt::Display for Steps<'_> {
                 Step::Target { id, node } => write!(f, "target {id} at {:?}", node.map(|node| node.0))?,
                 Step::Stage(stage) => write!(f, "stage {stage:?}")?,
                 Step::Maintenance(text) => write!(f, "maintenance {text:?}")?,
+                Step::Repair { slot, .. } => write!(f, "repair {slot}")?,
                 Step::Instruct(instruction) => write!(f, "{instruction:?}")?,
                 Step::Scripts(runs) => write!(f, "{runs:?}")?,
                 Step::Run(step) => write!(f, "{step:?}")?,

@@ -119,7 +119,11 @@ impl World {
                 }
                 Step::Pause { reason, .. } => self.check_deadline(before, service, reason),
                 Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => {}
-                Step::Stage(_) | Step::Instruct(_) | Step::Maintenance(_) | Step::Scripts(_) => {}
+                Step::Stage(_)
+                | Step::Repair { .. }
+                | Step::Instruct(_)
+                | Step::Maintenance(_)
+                | Step::Scripts(_) => {}
                 Step::RolledBack | Step::PauseByUser | Step::Remove | Step::Target { .. } | Step::Run(_) => {}
             }
         }

@@ -173,6 +173,9 @@ impl State {
                 }
             }
             Step::Stage(stage) => self.set_stage(key, stage, at),
+            Step::Repair { slot, reason } => {
+                self.record_service_event(at, key, EventKind::Repaired { slot, reason })
+            }
             Step::Instruct(instruction) => self.instruct(key, instruction, at, changes),
             Step::Maintenance(text) => self.set_maintenance(key, text, at),
             Step::Progressed { .. }
@@ -295,6 +298,7 @@ impl State {
             | Step::Run(_)
             | Step::Stage(_)
             | Step::Maintenance(_)
+            | Step::Repair { .. }
             | Step::Instruct(_)
             | Step::Scripts(_)
             | Step::Remove => {

@@ -110,7 +110,12 @@ fn is_sensible(state: &State, service: &ServiceKey, step: &Step) -> bool {
             is_own(id)
         }
         // The random steps contain none of these.
-        Step::Run(_) | Step::Stage(_) | Step::Scripts(_) | Step::Maintenance(_) | Step::Instruct(_) => false,
+        Step::Run(_)
+        | Step::Stage(_)
+        | Step::Scripts(_)
+        | Step::Maintenance(_)
+        | Step::Repair { .. }
+        | Step::Instruct(_) => false,
         Step::RollBack { back_to, .. } => state.may_run(service, *back_to),
         Step::Progressed { .. }
         | Step::Complete

@@ -72,6 +72,7 @@ pub(super) fn with_mode(mut spec: ServiceSpec, mut mode: Mode) -> ServiceSpec {
             spec.aliases.clear();
             spec.serve_unready = false;
             spec.check_timing.clear();
+            spec.repairs = Default::default();
             spec.container_files = Default::default();
             let template = &mut spec.template;
             template.pre_deploy.clear();

@@ -44,6 +44,7 @@ impl Script {
             Step::Stage(Some(stage)) => describe(stage),
             Step::Stage(None) => "end of the split".to_owned(),
             Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
+            Step::Repair { slot, reason } => format!("repair slot {slot}: {reason}"),
             Step::Instruct(instruction) => format!("{}", instruction.operation),
             Step::Maintenance(text) => format!("maintenance {text:?}"),
             Step::Run(step) => format!("{step:?}"),

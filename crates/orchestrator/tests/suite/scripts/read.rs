@@ -50,6 +50,9 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
             let probe = model::Probe { action, interval, timeout: interval, successes: 1, failures: 3 };
             spec.template.main.health.readiness = Some(probe);
         }
+        "timing" => spec.check_timing = [(model::Name::new(value).ok()?, Default::default())].into(),
+        "repair" if value == "always" => spec.repairs.restart = model::RestartUnhealthy::Always,
+        "repair" if value == "never" => spec.repairs.restart = model::RestartUnhealthy::Never,
         "after" => spec.depends_on.push(model::Name::new(value).ok()?),
         "on-failure" => update.on_failure = on_failure(value)?,
         "restart" => spec.template.restart_nonce = value.parse().ok()?,

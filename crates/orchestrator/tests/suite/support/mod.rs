@@ -155,7 +155,7 @@ impl Cluster {
     pub(crate) fn observe(&mut self, id: ReplicaId, change: impl FnOnce(&mut Observed, Timestamp)) {
         let mut seen = self.observed.replica(id).map_or_else(|| unseen(id), |seen| Observed::clone(seen));
         change(&mut seen, self.now);
-        self.observed.observe(seen);
+        self.observed.observe_at(seen, self.now);
     }
 }
 
@@ -264,6 +264,9 @@ pub(crate) fn stopped(seen: &mut Observed, now: Timestamp) {
 
 /// The replica is not ready any more, as after a failed readiness probe.
 pub(crate) fn unready(seen: &mut Observed, now: Timestamp) {
+    if let ContainerState::Running { ready, .. } = &mut seen.containers[0].state {
+        *ready = false;
+    }
     if let Some(since) = seen.ready_since.take() {
         seen.longest_ready = seen.longest_ready.max(Some(now.since(since)));
     }

@@ -1,0 +1,25 @@
+//! The settings for the repairs that wharf makes by itself.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repairs {
+    pub restart: RestartUnhealthy,
+    /// Whether proxies avoid a replica that answers with errors while others work.
+    pub avoid: bool,
+}
+
+impl Default for Repairs {
+    fn default() -> Repairs {
+        Repairs { restart: RestartUnhealthy::Auto, avoid: true }
+    }
+}
+
+/// Whether a replica is restarted that was ready, and keeps failing its readiness probe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestartUnhealthy {
+    /// If the probe is a health check in Docker's sense, the replica writes no lasting data, and its restart policy
+    /// would restart it after a crash.
+    #[default]
+    Auto,
+    Always,
+    Never,
+}

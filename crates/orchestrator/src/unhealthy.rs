@@ -1,0 +1,167 @@
+//! Restarts replicas that were healthy and keep failing their health check. Start at [`restart`].
+//!
+//! The restart happens in place, so the replica keeps its files. Only unready replicas are restarted, one at a time. The
+//! events of earlier restarts determine the backoff, so a new leader continues it.
+
+use std::collections::BTreeSet;
+
+use model::{
+    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Phase, ReplicaTemplate,
+    RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
+};
+
+use crate::{draft::Draft, halts, slot_replica::SlotReplica};
+
+/// The time for which a replica stays unhealthy first. The failure of a dependency or its host becomes known meanwhile.
+const GRACE: Millis = Millis::from_secs(15);
+/// The pause after the first restart of a slot. It doubles with each further one within `MEMORY`.
+const FIRST_BACKOFF: Millis = Millis::from_secs(60);
+const MEMORY: Millis = Millis::from_secs(6 * 3_600);
+/// A loss of readiness that is reported so soon after a start was the end of the previous process.
+const REPORT_DELAY: Millis = Millis::from_secs(1);
+const MAX_REASON_BYTES: usize = 300;
+
+/// Restarts the replica that is due, or returns the time at which to look again.
+pub(crate) fn restart(draft: &mut Draft<'_>) -> Option<Timestamp> {
+    let is_at_rest = draft.rollout.phase.is_over()
+        && !draft.has_steps()
+        && draft.spent.is_empty()
+        && !draft.service.instruction.halts()
+        && draft.state.level() >= FeatureLevel::REPAIRS;
+    if !is_at_rest || halts::end_of_signal(draft).is_some() {
+        return None;
+    }
+    let candidates = draft.replicas().filter_map(|replica| Hung::of(draft, replica));
+    let hung = candidates.min_by_key(|hung| hung.due)?;
+    // Indirect dependencies do not trigger a plan when they change.
+    let Some(undisturbed_since) = dependencies_work_since(draft) else { return Some(draft.now + GRACE) };
+    let due = hung.due.max(undisturbed_since + hung.next_check).max(turn(draft, &hung)?);
+    if draft.now < due {
+        return Some(due);
+    }
+    draft.repair(hung.slot, hung.reason);
+    None
+}
+
+/// A replica that may be restarted.
+struct Hung {
+    slot: Slot,
+    reason: String,
+    /// The time of the restart, apart from other replicas and services.
+    due: Timestamp,
+    /// The time within which its check would show a recovery.
+    next_check: Millis,
+}
+
+impl Hung {
+    fn of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Hung> {
+        let seen =
+            replica.observed.filter(|seen| seen.phase == Phase::Running && seen.ready_since.is_none())?;
+        let node = draft.observations.node(replica.node?)?;
+        // An instruction applies to all replicas of a slot.
+        let is_alone = draft.slot(replica.slot).iter().filter(|other| other.is_kept()).count() == 1;
+        let can_restart =
+            is_alone && replica.is_kept() && !replica.is_node_silent && node.level >= FeatureLevel::REPAIRS;
+        if !can_restart || !replica.was_ever_ready() {
+            return None;
+        }
+        let template = &draft.state.revision(&draft.service.key, replica.revision)?.template;
+        let (started, probe) = seen.containers.iter().find_map(|container| {
+            let ContainerState::Running { since, ready: false, .. } = container.state else { return None };
+            let spec = template.containers().find(|spec| spec.name == container.name)?;
+            let probe = spec.health.readiness.as_ref().or(container.image_probe.as_ref())?;
+            is_allowed(draft.service, template, container).then_some((since, probe))
+        })?;
+        let restarts = earlier_restarts(draft, replica.slot);
+        let unhealthy_since = match draft
+            .observations
+            .lost_readiness_at(replica.id)
+            .filter(|at| *at > started + REPORT_DELAY)
+        {
+            Some(at) => at,
+            // This leader has not seen the process ready, so it may still be starting.
+            None => started + draft.service.spec.update.healthy_deadline,
+        };
+        let backoff =
+            restarts.first().map(|last| *last + Millis(FIRST_BACKOFF.0 << (restarts.len() - 1).min(8)));
+        let next_check = Millis(probe.interval.0 + probe.timeout.0 + GRACE.0);
+        let mut reason = seen.message.clone().unwrap_or_else(|| "its health check fails".to_owned());
+        reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
+        let due = (unhealthy_since + GRACE).max(node.since + next_check).max(backoff.unwrap_or_default());
+        Some(Hung { slot: replica.slot, reason, due, next_check })
+    }
+}
+
+fn is_allowed(service: &Service, template: &ReplicaTemplate, container: &ContainerObserved) -> bool {
+    match service.spec.repairs.restart {
+        RestartUnhealthy::Always => true,
+        RestartUnhealthy::Never => false,
+        RestartUnhealthy::Auto => {
+            service.spec.check_timing.contains_key(&container.name)
+                && !template.mounts().any(Mount::keeps_writes)
+                && matches!(template.restart.when, RestartWhen::Always | RestartWhen::OnFailure)
+        }
+    }
+}
+
+/// Returns the times of the recent restarts of a slot, newest first.
+fn earlier_restarts(draft: &Draft<'_>, slot: Slot) -> Vec<Timestamp> {
+    let repairs = draft.state.all_events().rev().filter(|event| {
+        matches!(event.kind, EventKind::Repaired { slot: repaired, .. } if repaired == slot)
+            && event.service.as_ref() == Some(&draft.service.key)
+    });
+    let past = repairs.map(|event| event.at).filter(|at| *at <= draft.now);
+    past.take_while(|at| draft.now.since(*at) < MEMORY).collect()
+}
+
+/// Returns the time at which the last instruction has had its effect. `None` while nodes still carry it out.
+fn turn(draft: &Draft<'_>, hung: &Hung) -> Option<Timestamp> {
+    let last = draft.service.instruction;
+    let mut reachable = draft.replicas().filter(|replica| replica.is_kept() && !replica.is_node_silent);
+    if reachable.any(|replica| replica.observed.is_some_and(|seen| seen.instruction.number < last.number)) {
+        return None;
+    }
+    // The number is the time of the instruction, which is in the future after the clock was set back.
+    let given_at = Some(Timestamp(last.number)).filter(|at| *at <= draft.now).unwrap_or_default();
+    let wait = match last.slot {
+        Some(slot) if slot == hung.slot || draft.slot(slot).iter().any(SlotReplica::is_ready) => Millis::ZERO,
+        Some(_) => draft.service.spec.update.healthy_deadline,
+        None => hung.next_check,
+    };
+    Some(given_at + wait)
+}
+
+/// Returns the time since which all required dependencies have a ready replica, also indirect ones. `None` while one has
+/// none.
+fn dependencies_work_since(draft: &Draft<'_>) -> Option<Timestamp> {
+    let required = |service: &Service| {
+        Vec::from_iter(
+            service.dependencies().filter(|key| !service.spec.depends_on_optional.contains(&key.name)),
+        )
+    };
+    let mut open = required(draft.service);
+    let mut visited = BTreeSet::new();
+    let mut since = Timestamp::default();
+    while let Some(key) = open.pop() {
+        let Some(service) = draft.state.service(&key).filter(|_| visited.insert(key.clone())) else {
+            continue;
+        };
+        open.extend(required(service));
+        let is_off = service.spec.mode == Mode::Replicated && service.spec.replicas == 0;
+        if is_off || service.spec.is_job() || !service.spent_slots().is_empty() {
+            continue;
+        }
+        let ready_since = draft.state.replicas_of(&key).filter_map(|replica| {
+            let node = replica.node.filter(|node| draft.observations.is_ready(*node))?;
+            Some(
+                draft
+                    .observations
+                    .replica(replica.id)?
+                    .ready_since?
+                    .max(draft.observations.node(node)?.since),
+            )
+        });
+        since = since.max(ready_since.min().filter(|_| service.halt().is_none())?);
+    }
+    Some(since)
+}
