@@ -3,7 +3,7 @@
 use tests::{Hosts, project::Project};
 
 /// Answers 500 while the container has /fail, which a start removes, or while `$DB` does not answer.
-const SERVE: &str = r#"rm -f /fail; mkdir -p /www/cgi-bin; cd /www; cat >cgi-bin/page <<'END'
+const SERVE: &str = r#"busybox rm -f /fail; mkdir -p /www/cgi-bin; cd /www; cat >cgi-bin/page <<'END'
 #!/bin/sh
 if [ -e /fail ] || { [ "$DB" ] && ! busybox timeout 1 busybox wget -qO /dev/null "$DB"; }; then code=500; fi
 printf "HTTP/1.0 ${code:-200} X\r\n\r\n"
@@ -39,11 +39,11 @@ fn unhealthy_replicas_are_restarted_with_their_files() {
     let hosts = Hosts::start(1);
     let shop =
         deploy(&hosts, "scale: 2\n    healthcheck: {test: '! test -e /fail', interval: 1s, timeout: 5s}");
-    shop.ok("for slot in 1 2; do wharf exec web.$slot -- touch /fail /kept; done");
+    shop.ok("for slot in 1 2; do wharf exec web.$slot -- busybox touch /fail /kept; done");
     for slot in 1..=2 {
         shop.wait_for("wharf events --timeline --since 1h", &format!("slot {slot}: restarted by wharf"));
         shop.wait_for(
-            &format!("wharf exec web.{slot} -- test -e /kept -a ! -e /fail && echo repaired"),
+            &format!("wharf exec web.{slot} -- busybox test -e /kept -a ! -e /fail && echo repaired"),
             "repaired",
         );
     }
@@ -55,14 +55,18 @@ fn unhealthy_replicas_are_restarted_with_their_files() {
 fn a_replica_with_errors_loses_its_traffic_until_it_works_again() {
     let hosts = Hosts::start(1);
     let shop = deploy(&hosts, "scale: 3");
-    shop.ok("wharf exec web.2 -- touch /fail");
+    shop.ok("wharf exec web.2 -- busybox touch /fail");
     shop.wait_for(&format!("{VISITS}; wharf events"), "web.2 on host-1 fails while others work");
     shop.wait_for(&format!("echo $({VISITS}; {VISITS}; {VISITS})"), "[200] [200] [200]");
-    shop.ok("wharf exec web.2 -- rm /fail");
+    shop.wait_for(
+        "wharf logs web --access",
+        "client=- status=500 method=GET host=shop.test path=/cgi-bin/page ",
+    );
+    shop.ok("wharf exec web.2 -- busybox rm /fail");
     shop.wait_for(&format!("{VISITS}; wharf status | grep -q avoid || echo over"), "over");
 
     shop.ok(
-        "sed -i 's/avoid: true/avoid: false/' compose.yaml; wharf up -d; wharf exec web.2 -- touch /fail",
+        "sed -i 's/avoid: true/avoid: false/' compose.yaml; wharf up -d; wharf exec web.2 -- busybox touch /fail",
     );
     shop.says(&format!("for _ in 1 2 3 4 5; do {VISITS}; done | tail -n 2"), 0, &["500"]);
     hosts.end();

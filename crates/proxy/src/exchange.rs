@@ -3,7 +3,7 @@
 use std::{net::IpAddr, rc::Rc, sync::Arc, time::Duration};
 
 use hyper::{
-    Version,
+    Method, Uri, Version,
     header::{HeaderName, REFERER, USER_AGENT},
     http::request::Parts,
 };
@@ -40,7 +40,20 @@ pub(crate) struct Exchange {
     pub witness: Option<IpAddr>,
     /// `None` until the head of the response is known.
     status: Option<u16>,
-    record: Option<Box<AccessRecord>>,
+    /// Whether the client has got a 5xx status, or has given up.
+    has_failed: bool,
+    /// The request line, from which a record is made if the request fails. Keeping it allocates nothing.
+    line: Option<(Method, Uri, Version)>,
+    visitor: Option<Box<Visitor>>,
+    error: Option<String>,
+}
+
+/// The facts about a request that only routes with an access log record.
+struct Visitor {
+    address: IpAddr,
+    host: String,
+    user_agent: Option<String>,
+    referer: Option<String>,
 }
 
 impl Exchange {
@@ -58,37 +71,53 @@ impl Exchange {
             bytes_sent: 0,
             witness: None,
             status: None,
-            record: None,
+            has_failed: false,
+            line: None,
+            visitor: None,
+            error: None,
         }
     }
 
     pub fn matched(&mut self, entry: &Arc<Entry>, head: &Parts, host: &str, client: IpAddr) {
         self.entry = Some(entry.clone());
-        if !entry.route.access_log || self.client.worker.shared.access_log.is_none() {
-            return;
-        }
+        self.line = Some((head.method.clone(), head.uri.clone(), head.version));
         let text =
             |name: HeaderName| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());
-        self.record = Some(Box::new(AccessRecord {
+        self.visitor = entry.route.access_log.then(|| {
+            Box::new(Visitor {
+                address: client,
+                host: host.to_owned(),
+                user_agent: text(USER_AGENT),
+                referer: text(REFERER),
+            })
+        });
+    }
+
+    /// Returns the record of a request that has failed, or whose route logs all requests.
+    fn record(&self, now: Instant) -> Option<AccessRecord> {
+        let visitor = self.visitor.as_deref();
+        let (method, uri, version) = self.line.as_ref().filter(|_| self.has_failed || visitor.is_some())?;
+        let entry = self.entry.as_ref()?;
+        Some(AccessRecord {
             service: entry.service.clone(),
-            host: host.to_owned(),
-            method: head.method.to_string(),
-            target: head.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
-            version: match head.version {
+            host: visitor.map_or_else(|| entry.route.host.to_string(), |it| it.host.clone()),
+            method: method.to_string(),
+            target: uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            version: match *version {
                 Version::HTTP_10 => "HTTP/1.0",
                 Version::HTTP_2 => "HTTP/2.0",
                 _ => "HTTP/1.1",
             },
-            status: CLIENT_LEFT,
-            client,
-            backend: None,
-            revision: None,
-            bytes_sent: 0,
-            duration: Default::default(),
-            error: None,
-            user_agent: text(USER_AGENT),
-            referer: text(REFERER),
-        }));
+            status: self.status.unwrap_or(CLIENT_LEFT),
+            client: visitor.map(|it| it.address),
+            backend: self.target.as_ref().map(|it| it.address),
+            revision: self.target.as_ref().map(|it| it.revision),
+            bytes_sent: self.bytes_sent,
+            duration: now - self.started,
+            error: self.error.clone(),
+            user_agent: visitor.and_then(|it| it.user_agent.clone()),
+            referer: visitor.and_then(|it| it.referer.clone()),
+        })
     }
 
     /// Counts the head of the response. It must be called at most once.
@@ -108,6 +137,9 @@ impl Exchange {
             CLIENT_LEFT | 500.. => Verdict::Failed,
             _ => Verdict::Answered,
         };
+        self.has_failed = verdict == Verdict::Failed;
+        // The line refers to the buffer of the connection, which a long response must not keep.
+        self.line.take_if(|_| !self.has_failed && self.visitor.is_none());
         if let Some((entry, client)) = self.entry.as_ref().zip(self.witness) {
             entry.clients.add(client, verdict);
         }
@@ -116,17 +148,13 @@ impl Exchange {
     /// Changes the replica, and forgets the error of the previous one.
     pub fn set_target(&mut self, target: Option<Arc<Target>>) {
         self.target = target;
-        if let Some(record) = &mut self.record {
-            record.error = None;
-        }
+        self.error = None;
     }
 
     /// Logs what went wrong with the current replica.
     pub fn log_error(&mut self, error: String) {
         tracing::debug!(replica = ?self.target.as_ref().map(|target| target.address), "{error}");
-        if let Some(record) = &mut self.record {
-            record.error = Some(error);
-        }
+        self.error = Some(error);
     }
 
     /// Returns the longest silence in the body of the response.
@@ -145,6 +173,9 @@ impl Exchange {
             entry.targets().filter(|it| it.revision == target.revision && it.replica.id != target.replica.id);
         match verdict {
             Verdict::Answered => target.replica.results.add_success(self.started),
+            Verdict::Failed
+                if entry.route.sticky_cookie.is_some()
+                    && target.replica.results.fails_again_for(self.witness) => {}
             Verdict::Failed => {
                 target.replica.results.add_failure(self.started, siblings.map(|it| &it.replica.results))
             }
@@ -167,12 +198,8 @@ impl Drop for Exchange {
         activity.sending.update(|count| count - 1);
         activity.since.set(now);
         worker.requests.update(|count| count - 1);
-        if let (Some(record), Some(log)) = (&mut self.record, &worker.shared.access_log) {
-            record.status = self.status.unwrap_or(CLIENT_LEFT);
-            (record.backend, record.revision) =
-                self.target.as_ref().map(|it| (it.address, it.revision)).unzip();
-            (record.bytes_sent, record.duration) = (self.bytes_sent, now - self.started);
-            log(record);
+        if let Some((log, record)) = worker.shared.access_log.as_ref().zip(self.record(now)) {
+            log(&record);
         }
     }
 }

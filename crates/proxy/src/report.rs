@@ -47,7 +47,8 @@ pub struct RouteTraffic {
     pub latency_sum_us: u64,
 }
 
-/// One finished request of a route with an access log. The texts come from the client, and have to be escaped.
+/// One finished request of a route with an access log, or a failed one of any route. The texts come from the client,
+/// and have to be escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRecord {
     pub service: ServiceKey,
@@ -60,7 +61,8 @@ pub struct AccessRecord {
     pub version: &'static str,
     /// 499 if the client left before the response.
     pub status: u16,
-    pub client: IpAddr,
+    /// `None` for a route without an access log.
+    pub client: Option<IpAddr>,
     /// `None` if the request was sent to no replica.
     pub backend: Option<SocketAddrV4>,
     pub revision: Option<RevisionNumber>,

@@ -194,7 +194,7 @@ impl Supervisor {
         let questions = Request { wants_responses, wants_status, ..Request::default() };
         let (report, mut status) = self.processes.reconcile(&self.goal, &self.sockets, &questions).await;
         self.report(report);
-        if wants_responses && routes(&self.config).any(|route| route.access_log) {
+        if wants_responses && routes(&self.config).next().is_some() {
             self.processes.restore_access_log().await;
         }
         let mut problems: Vec<String> = self.sockets.problems().collect();

@@ -55,7 +55,7 @@ pub struct Logs {
     /// Show only lines that contain this text, in any case. `--tail` then counts these lines
     #[arg(long, value_name = "TEXT", conflicts_with = "access")]
     pub search: Option<String>,
-    /// Show the requests to the routes of one service that have `accessLog: true`, from all nodes
+    /// Show the failed requests to the routes of one service; with `accessLog: true`, all requests
     #[arg(long, conflicts_with_all = ["container", "previous", "revision", "replica", "run"])]
     pub access: bool,
     /// Number of existing lines to show per container (default: all). `-n N` is accepted as well: a number is not taken

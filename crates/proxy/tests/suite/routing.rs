@@ -210,3 +210,20 @@ fn logs_why_a_response_is_missing_or_incomplete() {
         eventually(Some(expected.to_owned()), || setup.log.lock().unwrap().last().map(summary));
     }
 }
+
+#[test]
+fn a_route_without_an_access_log_records_failures_without_their_client() {
+    let setup = Setup::new();
+    let mut client = setup.client();
+    client.ask("GET /good", "");
+    let mut replica = setup.accept(1);
+    replica.serve();
+    assert_eq!(client.status(), 200);
+    client.ask("GET /bad", "User-Agent: test\n");
+    replica.head();
+    replica.reply(500, "oops");
+    let summary = |it: &proxy::AccessRecord| (it.target.clone(), it.client, it.user_agent.clone());
+    eventually(vec![("/bad".to_owned(), None, None)], || {
+        setup.log.lock().unwrap().iter().map(summary).collect()
+    });
+}

@@ -12,8 +12,9 @@ const MAX_TEXT_BYTES: usize = 1_024;
 
 pub(super) fn line(record: &AccessRecord) -> String {
     let mut line = String::with_capacity(256);
+    let client = record.client.map_or("-".to_owned(), |address| address.to_string());
     // Writing to a string cannot fail.
-    let _ = write!(line, "client={} status={}", record.client, record.status);
+    let _ = write!(line, "client={client} status={}", record.status);
     add_text(&mut line, "method", &record.method);
     add_text(&mut line, "host", &record.host);
     add_text(&mut line, "path", &without_credentials(&record.target));

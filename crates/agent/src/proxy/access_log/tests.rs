@@ -33,7 +33,7 @@ fn record(target: &str) -> AccessRecord {
         target: target.into(),
         version: "HTTP/1.1",
         status: 200,
-        client: [192, 0, 2, 9].into(),
+        client: Some([192, 0, 2, 9].into()),
         backend: Some("10.64.0.2:80".parse().unwrap()),
         revision: Some(RevisionNumber(3)),
         bytes_sent: 12,

@@ -173,7 +173,7 @@ async fn check_access(client: &mut Client, global: &Global, args: &args::Logs) -
             .help("add a route with `accessLog: true` to its manifest; see `wharf explain routes`"));
     }
     if !routes.iter().any(|route| route.access_log) {
-        eprint(&format!("no route of {key} has `accessLog: true`, so new requests are not logged\n"));
+        eprint(&format!("no route of {key} has `accessLog: true`, so only failed requests are logged\n"));
     }
     Ok(())
 }
