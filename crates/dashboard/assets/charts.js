@@ -29,7 +29,8 @@ function show(step) {
     const at = new Date(Number(plot.dataset.start) + step * Number(plot.dataset.step));
     // Screen readers announce only the chart with the focus.
     reading.ariaLive = plot === document.activeElement ? "polite" : "off";
-    reading.textContent = `${at.toTimeString().slice(0, 8)}\n${readings[step]}`;
+    const day = Number(plot.dataset.step) >= 3_600_000 ? `${at.toDateString().slice(4, 10)} ` : "";
+    reading.textContent = `${day}${at.toTimeString().slice(0, 8)}\n${readings[step]}`;
     const x = ((step + 0.5) / readings.length) * plot.clientWidth;
     cursor.style.left = `${x}px`;
     reading.style.left = `${x > plot.clientWidth / 2 ? x - 8 - reading.offsetWidth : x + 8}px`;

@@ -38,7 +38,7 @@ struct Range {
 }
 
 /// The first is the default, because it shows the most of a new service.
-const RANGES: [Range; 4] = [
+const RANGES: [Range; 6] = [
     Range {
         name: "15m", minutes: 15, ticks: &["−15 min", "−10 min", "−5 min", "now"], pace_seconds: 3
     },
@@ -49,6 +49,10 @@ const RANGES: [Range; 4] = [
         minutes: 1_440,
         ticks: &["−24 h", "−18 h", "−12 h", "−6 h", "now"],
         pace_seconds: 30,
+    },
+    Range { name: "7d", minutes: 10_080, ticks: &["−7 d", "−3.5 d", "now"], pace_seconds: 60 },
+    Range {
+        name: "30d", minutes: 43_200, ticks: &["−30 d", "−20 d", "−10 d", "now"], pace_seconds: 60
     },
 ];
 

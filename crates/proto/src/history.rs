@@ -8,10 +8,13 @@ pub const INTERVAL_MS: u64 = 10_000;
 pub const COARSE_INTERVAL_MS: u64 = 120_000;
 /// The least time for which nodes keep single measurements.
 pub const FINE_FOR_MS: u64 = 3_600_000;
+/// The least time for which nodes keep coarse records. Older ones are averages of an hour.
+pub const COARSE_FOR_MS: u64 = 24 * HOUR_MS;
+pub const HOUR_MS: u64 = 3_600_000;
 /// The shortest range of a request.
 pub const MIN_RANGE_MS: u64 = 60_000;
 /// The longest range of a request. Nodes keep a little more.
-pub const MAX_RANGE_MS: u64 = 24 * 3_600_000;
+pub const MAX_RANGE_MS: u64 = 30 * 24 * HOUR_MS;
 /// The most points of an answer.
 pub const MAX_POINTS: u64 = 200;
 

@@ -122,7 +122,7 @@ pub struct Top {
     /// Show the history of this service or node
     #[arg(conflicts_with = "all_namespaces", required_if_eq("kind", "service"))]
     pub name: Option<String>,
-    /// Length of the history, from 1m to 24h (default: 15m)
+    /// Length of the history, from 1m to 30d (default: 15m)
     #[arg(long, value_name = "DURATION", requires = "name", value_parser = super::value::read_duration)]
     pub since: Option<std::time::Duration>,
     /// List the replicas or routes of all namespaces

@@ -4680,7 +4680,7 @@ pub struct ConfigureProxyResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetHistoryRequest {
-    /// How far to look back, from one minute to 24 hours.
+    /// How far to look back, from one minute to 30 days.
     #[prost(uint64, tag = "3")]
     pub range_ms: u64,
     #[prost(oneof = "get_history_request::Subject", tags = "1, 2")]

@@ -9,7 +9,10 @@ use futures_util::future::join_all;
 use manager::View;
 use model::{EventKind, FeatureLevel, Millis, Node, Service, ServiceKey};
 use proto::{
-    history::{COARSE_INTERVAL_MS, FINE_FOR_MS, INTERVAL_MS, MAX_POINTS, MAX_RANGE_MS, MIN_RANGE_MS},
+    history::{
+        COARSE_FOR_MS, COARSE_INTERVAL_MS, FINE_FOR_MS, HOUR_MS, INTERVAL_MS, MAX_POINTS, MAX_RANGE_MS,
+        MIN_RANGE_MS,
+    },
     v1::{self, get_history_request::Subject, open, relay_frame::Frame},
 };
 use tokio::time::timeout;
@@ -39,7 +42,13 @@ struct Steps {
 impl Steps {
     /// Steps begin at multiples of their length, so that a chart keeps its shape while time passes.
     fn of(range_ms: u64, now_ms: u64) -> Steps {
-        let resolution = if range_ms <= FINE_FOR_MS { INTERVAL_MS } else { COARSE_INTERVAL_MS };
+        let resolution = if range_ms <= FINE_FOR_MS {
+            INTERVAL_MS
+        } else if range_ms <= COARSE_FOR_MS {
+            COARSE_INTERVAL_MS
+        } else {
+            HOUR_MS
+        };
         // The first and the last point can be incomplete, which adds one.
         let step_ms = range_ms.div_ceil(MAX_POINTS - 2).next_multiple_of(resolution);
         let start_ms = now_ms.saturating_sub(range_ms) / step_ms * step_ms;
@@ -58,7 +67,7 @@ impl Control {
     ) -> Result<v1::GetHistoryResponse, Status> {
         if !(MIN_RANGE_MS..=MAX_RANGE_MS).contains(&asked.range_ms) {
             let range = Millis(asked.range_ms);
-            return Err(invalid(format!("there is no history for {range}; choose a time from 1m to 24h")));
+            return Err(invalid(format!("there is no history for {range}; choose a time from 1m to 30d")));
         }
         let view = self.event_loop.view().await?;
         let now_ms = view.clock.cluster_time(crate::clock::now()).0;
@@ -93,12 +102,14 @@ impl Control {
             has_routes,
             ..Default::default()
         };
+        let needed =
+            if asked.range_ms <= COARSE_FOR_MS { FeatureLevel::HISTORY } else { FeatureLevel::REPAIRS };
         let mut asking = Vec::new();
         for node in nodes {
             let (id, name) = (node.info.id, node.info.name.to_string());
             // A leader does not know the level of a node that has never had a session with it.
             let report = view.observed.node(id).filter(|_| self.relays.is_responsive(id));
-            if report.is_some_and(|report| report.level < FeatureLevel::HISTORY) {
+            if report.is_some_and(|report| report.level < needed) {
                 response.outdated_nodes.push(name);
                 continue;
             }
@@ -173,7 +184,7 @@ fn merge(response: &mut v1::GetHistoryResponse, node: &v1::NodeHistory) {
 /// Returns the rollouts and rollbacks within a time. Events know all of them, but a busy cluster drops events sooner than
 /// revisions.
 fn deploys(view: &View, service: &Service, within_ms: RangeInclusive<u64>) -> Vec<v1::HistoryDeploy> {
-    let events = view.state.events().filter(|event| event.service.as_ref() == Some(&service.key));
+    let events = view.state.all_events().filter(|event| event.service.as_ref() == Some(&service.key));
     let of_events = events.filter_map(|event| match &event.kind {
         EventKind::RolloutStarted { to, .. } => Some((event.at, *to, false)),
         EventKind::RollbackStarted { back_to, .. } => Some((event.at, *back_to, true)),
@@ -207,7 +218,7 @@ mod tests {
 
     #[test]
     fn steps_cover_each_range_with_few_points() {
-        for range_ms in (MIN_RANGE_MS..=MAX_RANGE_MS).step_by(20_000) {
+        for range_ms in (MIN_RANGE_MS..=MAX_RANGE_MS).step_by(170_000) {
             for now_ms in [1_800_000_000_000, 1_800_000_119_999] {
                 let steps = Steps::of(range_ms, now_ms);
                 assert!((4..=MAX_POINTS as usize).contains(&steps.count()), "{range_ms}: {steps:?}");

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io::Read};
 
 use bytes::Bytes;
 use prost::Message;
-use proto::{history::COARSE_INTERVAL_MS, v1::HistorySample};
+use proto::v1::HistorySample;
 use sha2::{Digest as _, Sha256};
 
 /// Identifies a service with a fixed size.
@@ -105,13 +105,12 @@ impl Record {
     }
 }
 
-/// Combines consecutive records into ones of about [`COARSE_INTERVAL_MS`]. Gaps remain.
-pub(super) fn coarsen(records: impl Iterator<Item = Record>) -> Vec<Record> {
+/// Combines consecutive records into ones of about `interval_ms`. Gaps remain.
+pub(super) fn coarsen(records: impl Iterator<Item = Record>, interval_ms: u64) -> Vec<Record> {
     let (mut coarse, mut group) = (Vec::new(), Vec::<Record>::new());
     for record in records {
         let continues = |last: &Record| {
-            last.end_ms == record.start_ms()
-                && last.end_ms / COARSE_INTERVAL_MS == record.end_ms / COARSE_INTERVAL_MS
+            last.end_ms == record.start_ms() && last.end_ms / interval_ms == record.end_ms / interval_ms
         };
         if !group.last().is_some_and(continues) {
             coarse.extend(average(&std::mem::take(&mut group)));
@@ -169,7 +168,7 @@ mod tests {
             let record = Record { end_ms, span_ms, keys: vec![HOST, 1], samples: vec![body.into()], ..Record::default() };
             let read = read_all(&[record.to_frame(), vec![0; zeros]].concat());
             prop_assert_eq!(read.len(), 1);
-            prop_assert_eq!(coarsen(read.into_iter())[0].sample(1).usage, None);
+            prop_assert_eq!(coarsen(read.into_iter(), 1_000)[0].sample(1).usage, None);
         }
     }
 }

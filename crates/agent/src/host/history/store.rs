@@ -1,21 +1,23 @@
 //! The files of the history. Blocking.
 //!
 //! Each file, a *period*, has the records that ended within ten minutes. New records are appended to `NUMBER.fine`. After
-//! an hour, `NUMBER.coarse` replaces that file, and after a day it is deleted. Nothing is synced, so a power failure can
-//! lose the last records. While the disk is nearly full, the newest records wait in memory.
+//! an hour, `NUMBER.coarse` replaces that file, and after a day, one `NUMBER.hourly` replaces those of an hour. It is
+//! deleted after 30 days. Nothing is synced, so a power failure can lose the last records. While the disk is nearly full,
+//! the newest records wait in memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     fs::{self, File},
     io::{self, BufReader, Write as _},
+    ops::RangeInclusive,
     path::PathBuf,
 };
 
-use proto::history::{FINE_FOR_MS, MAX_RANGE_MS};
+use proto::history::{COARSE_FOR_MS, COARSE_INTERVAL_MS, FINE_FOR_MS, HOUR_MS, MAX_RANGE_MS};
 
 use super::record::{Moment, Record, coarsen};
 
-/// The limit of all files. It suffices for a day of 1,000 services that all have replicas and requests on this node.
+/// The limit of all files. It suffices for 500 services that all have replicas and requests on this node.
 pub(super) const MAX_BYTES: u64 = 128 << 20;
 /// The free space that the history leaves to others.
 const MIN_FREE_BYTES: u64 = 64 << 20;
@@ -40,9 +42,10 @@ struct Period {
     bytes: u64,
 }
 
-/// The order is that of preference if a period has both files: the coarse one may be incomplete then.
+/// The order is that of preference if a period has two files: the coarser one may be incomplete then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Resolution {
+    Hourly,
     Coarse,
     Fine,
 }
@@ -50,6 +53,7 @@ enum Resolution {
 impl Resolution {
     fn extension(self) -> &'static str {
         match self {
+            Resolution::Hourly => "hourly",
             Resolution::Coarse => "coarse",
             Resolution::Fine => "fine",
         }
@@ -63,8 +67,8 @@ impl Store {
             fs::read_dir(&folder).into_iter().flatten().flatten().filter_map(describe).collect();
         files.sort_by_key(|(number, period)| (*number, period.resolution));
         let (periods, unwritten) = (BTreeMap::new(), VecDeque::new());
-        // The time of a new history is late enough that all ages can be subtracted from it.
-        let opened = (now, 2 * MAX_RANGE_MS);
+        // The first record of a new history begins before it is opened.
+        let opened = (now, 2 * COARSE_FOR_MS);
         let mut store = Store { folder, max_bytes, periods, unwritten, opened, is_failing: false };
         for (number, period) in files {
             store.remove(number);
@@ -131,12 +135,7 @@ impl Store {
             }
             self.remove(number);
         }
-        let is_due = |(number, period): &(&u64, &Period)| {
-            period.resolution == Resolution::Fine && age_of(**number) > FINE_FOR_MS + PERIOD_MS / 10
-        };
-        let due = self.periods.iter().find(is_due).map(|(number, period)| (*number, *period));
-        let result =
-            self.write().and_then(|()| due.map_or(Ok(()), |(number, fine)| self.coarsen(number, fine)));
+        let result = self.write().and_then(|()| self.coarsen_oldest(age_of));
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), result) {
             let folder = self.folder.display();
             tracing::warn!(%folder, %error, "cannot write the history for charts; its newest part is kept in memory");
@@ -169,14 +168,39 @@ impl Store {
         Ok(())
     }
 
-    fn coarsen(&mut self, number: u64, fine: Period) -> io::Result<()> {
-        let records = coarsen(self.frames(number, fine).map(|(record, _)| record));
+    /// Coarsens one period or one hour, if it is old enough.
+    fn coarsen_oldest(&mut self, age_of: impl Fn(u64) -> u64) -> io::Result<()> {
+        let oldest = |resolution| Some(*self.periods.iter().find(|(_, it)| it.resolution == resolution)?.0);
+        let fine = oldest(Resolution::Fine).filter(|number| age_of(*number) > FINE_FOR_MS + PERIOD_MS / 10);
+        let coarse = oldest(Resolution::Coarse).filter(|number| age_of(*number) > COARSE_FOR_MS + HOUR_MS);
+        if let Some(number) = fine {
+            self.merge(number..=number, Resolution::Coarse, COARSE_INTERVAL_MS)?;
+        } else if let Some(first) = coarse {
+            let last = (first + 1).next_multiple_of(HOUR_MS / PERIOD_MS) - 1;
+            self.merge(first..=last, Resolution::Hourly, HOUR_MS)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces periods by one with the last number.
+    fn merge(
+        &mut self,
+        numbers: RangeInclusive<u64>,
+        resolution: Resolution,
+        interval_ms: u64,
+    ) -> io::Result<()> {
+        let last = *numbers.end();
+        let frames =
+            self.periods.range(numbers.clone()).flat_map(|(number, period)| self.frames(*number, *period));
+        let records = coarsen(frames.map(|(record, _)| record), interval_ms);
         let bytes: Vec<u8> = records.iter().flat_map(Record::to_frame).collect();
-        let coarse = Period { resolution: Resolution::Coarse, bytes: bytes.len() as u64 };
-        let path = self.path(number, coarse);
+        let merged = Period { resolution, bytes: bytes.len() as u64 };
+        let path = self.path(last, merged);
         fs::write(&path, bytes).inspect_err(|_| drop(fs::remove_file(&path)))?;
-        self.remove(number);
-        self.periods.insert(number, coarse);
+        // An interrupted merge has left a file with this name.
+        self.periods.retain(|number, period| (*number, period.resolution) != (last, resolution));
+        numbers.for_each(|number| self.remove(number));
+        self.periods.insert(last, merged);
         Ok(())
     }
 
@@ -201,8 +225,9 @@ impl Store {
 fn describe(file: fs::DirEntry) -> Option<(u64, Period)> {
     let name = file.file_name();
     let (number, extension) = name.to_str()?.split_once('.')?;
-    let resolution =
-        [Resolution::Coarse, Resolution::Fine].into_iter().find(|it| it.extension() == extension)?;
+    let resolution = [Resolution::Hourly, Resolution::Coarse, Resolution::Fine]
+        .into_iter()
+        .find(|it| it.extension() == extension)?;
     Some((number.parse().ok()?, Period { resolution, bytes: file.metadata().ok()?.len() }))
 }
 

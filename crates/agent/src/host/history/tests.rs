@@ -78,7 +78,7 @@ fn text(history: &v1::NodeHistory) -> String {
 }
 
 #[test]
-fn a_day_is_kept_with_its_averages_and_older_records_are_deleted() {
+fn a_month_is_kept_with_its_averages_and_older_records_are_deleted() {
     let mut node = Node::new(MAX_BYTES);
     node.run(6 * HOUR, 7.0);
     for _ in 0..6 * 60 {
@@ -93,9 +93,16 @@ fn a_day_is_kept_with_its_averages_and_older_records_are_deleted() {
     assert!(node.ask(4, 6 * HOUR, None).points.iter().all(|point| point.recorded_ms == 6 * HOUR));
     let peak = |point: &v1::HistoryPoint| point.sample.as_ref().unwrap().usage.unwrap().memory_peak_share;
     assert_eq!(node.ask(4, 6 * HOUR, None).points.iter().map(peak).collect::<Vec<_>>(), [0.3, 0.5, 0.5, 0.6]);
-    assert!(node.cpu(30, HOUR).starts_with("- - - - - 7 20"));
+    assert!(node.cpu(30, HOUR).starts_with("7 7 7 7 7 7 20"));
     assert_eq!(node.cpu(3, 10_000), "50 40 60");
-    assert!(node.files().len() < 150 && node.bytes() < 90_000, "{} bytes", node.bytes());
+    assert!(node.files().len() < 160 && node.bytes() < 95_000, "{} bytes", node.bytes());
+    assert_eq!(node.cpu(3, 240 * HOUR), "- - 29");
+
+    node.pass((29 * 24 - 1) * HOUR);
+    node.run(HOUR, 1.0);
+    node.restart();
+    assert!(node.cpu(146, 5 * HOUR).starts_with("- 7 20 20 "), "{}", node.cpu(146, 5 * HOUR));
+    assert!(node.files().len() < 35);
 }
 
 #[test]

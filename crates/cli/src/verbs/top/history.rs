@@ -69,7 +69,11 @@ fn row(point: &Point, history: &History) -> Vec<String> {
     let gap = (point.recorded_ms == 0).then_some("no records").or(point.is_partial.then_some("incomplete"));
     let notes: Vec<String> = deploys.map(ToString::to_string).chain(gap.map(str::to_owned)).collect();
     vec![
-        format_time(point.at.0, TimeZone::system(), "%H:%M:%S"),
+        format_time(
+            point.at.0,
+            TimeZone::system(),
+            if history.step_ms < proto::history::HOUR_MS { "%H:%M:%S" } else { "%Y-%m-%dT%H:%M" },
+        ),
         with_limit(values.cpu_millicores.map(cpu), values.cpu_limit_millicores.map(cpu)),
         with_limit(values.memory_bytes.map(size), values.memory_limit_bytes.map(size)),
         or_dash(values.memory_peak_percent.map(|percent| format!("{percent:.0}"))),
