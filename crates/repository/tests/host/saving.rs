@@ -161,7 +161,11 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         assert_eq!(output.status.signal(), Some(9), "{output:?}");
         site.open().snapshots().unwrap().iter().for_each(|it| drop(site.restore(&it.id, "").unwrap()));
         assert_eq!(site.check(), "");
-        site.prune(&[], Duration::ZERO).unwrap();
+        // Each further snapshot would add steps to the next round, so that none reaches the end.
+        let snapshots = site.open().snapshots().unwrap();
+        let surplus = snapshots.iter().rev().skip(1).map(|it| it.id.as_str());
+        site.prune(&Vec::from_iter(surplus), Duration::ZERO).unwrap();
+        assert!(steps < 200, "the rounds do not end");
     }
     site.restic("check --read-data");
 }
