@@ -154,7 +154,7 @@ fn the_page_takes_a_project_with_its_data_to_three_hosts() {
     let pruned = team.run("wharf up -d --no-build --remove-orphans");
     assert!(pruned.contains("shop/reader deleted"), "{pruned}");
 
-    let volumes = || team.run("wharf volume ls -n shop -o name");
+    let volumes = || team.run("wharf volume ls -n shop -o name 2>/dev/null");
     team.run("wharf down");
     assert_eq!(volumes().lines().count(), 2, "{}", volumes());
     team.run("wharf down -v");
