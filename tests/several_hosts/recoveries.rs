@@ -175,7 +175,8 @@ fn deleted_data_gives_way_to_its_restore_and_to_a_filling_disk() {
     let fill = "wharf exec db -- sh -c 'busybox yes | busybox head -c 24000000 >/data/large; sync'";
     project.ok(&format!("{fill}; wharf backup setup {DESTINATION}"));
     project.says("wharf backup restore data", 1, &["--in-place"]);
-    project.ok("wharf down -v; wharf backup restore data; wharf up -d; wharf exec db -- ls /data/large");
+    project
+        .ok("wharf down -v; wharf backup restore data; wharf up -d; wharf exec db -- busybox ls /data/large");
 
     project.ok(&format!("wharf down -v; wharf up -d; {fill} || true"));
     project.wait_for("echo copies=$(find /var/lib/wharf/agent/volumes -name large | wc -l)", "copies=1");
