@@ -76,6 +76,13 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
             lens!(rest.min_ready),
         )
         .field(
+            "watch",
+            "How long the new replicas of an update must stay ready before it completes. Crashes fail it until then. \
+             Traffic, old replicas and dependent services do not wait for this.",
+            Span { min: Millis::ZERO, max: HOUR },
+            lens!(rest.watch),
+        )
+        .field(
             "healthyDeadline",
             "A replica fails if it is not ready this long after its containers started. Fetching images \
              is not counted.",

@@ -232,7 +232,7 @@ impl ServiceSpec {
                 FeatureLevel::COMPOSE_SEMANTICS,
             ),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
-            (*repairs != Repairs::default(), FeatureLevel::REPAIRS),
+            (*repairs != Repairs::default() || update.watch > Millis::ZERO, FeatureLevel::REPAIRS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),
@@ -314,6 +314,8 @@ pub struct UpdatePolicy {
     pub overlaps_with_data: bool,
     /// How long a new replica must be ready before it counts as available.
     pub min_ready: Millis,
+    /// How long the replicas of an update must stay ready before it completes. Unlike `min_ready`, it delays nothing else.
+    pub watch: Millis,
     /// The time from the start of a replica's containers until it must be ready. After that, the replica has failed.
     /// Pulling images does not count.
     pub healthy_deadline: Millis,
@@ -354,6 +356,7 @@ impl Default for UpdatePolicy {
             order: UpdateOrder::StartFirst,
             overlaps_with_data: false,
             min_ready: Millis::from_secs(5),
+            watch: Millis::ZERO,
             healthy_deadline: Millis::from_secs(300),
             progress_deadline: Millis::from_secs(600),
             on_failure: OnFailure::Rollback,

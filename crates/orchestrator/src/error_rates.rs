@@ -106,11 +106,16 @@ fn rival(draft: &Draft<'_>) -> Option<RevisionNumber> {
 
 /// Whether errors may fail the rollout. An undo or a restart would only return to the replicas that a user wants gone.
 fn is_on_trial(draft: &Draft<'_>, old: RevisionNumber) -> bool {
+    draft.stage().is_some() || is_unproven(draft, draft.target, old)
+}
+
+/// Whether a revision has never been stable, and is more than a restart of the old one.
+pub(crate) fn is_unproven(draft: &Draft<'_>, new: RevisionNumber, old: RevisionNumber) -> bool {
     let template = |number| {
         let revision = draft.state.revision(&draft.service.key, number)?;
         Some(ReplicaTemplate { restart_nonce: 0, ..(*revision.template).clone() })
     };
-    draft.stage().is_some() || !draft.is_stable(draft.target) && template(draft.target) != template(old)
+    !draft.is_stable(new) && template(new) != template(old)
 }
 
 /// Returns the rates of both revisions. It omits the counts, so that the text rarely changes.

@@ -5,7 +5,8 @@
 //! while the services that they need are starting. Repeated exits are tolerated only in the cases of `startup`.
 //!
 //! The whole rollout fails if no replica becomes available within the progress deadline. A replica that crashes after
-//! it was available is restarted by its node. That can delay a rollout, which then fails only at the progress deadline.
+//! it was available and has passed the `watch` is restarted by its node. That can delay a rollout, which then fails only
+//! at the progress deadline.
 //!
 //! With `awaitUpgrades`, nothing is rolled back while a new replica may be upgrading its data. A rollback would interrupt
 //! it, and start the older release on half-upgraded data. The rollout stays in progress, so that it and its dependents
@@ -14,7 +15,7 @@
 use std::sync::Arc;
 
 use model::{
-    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, PauseCause, Phase, Revision,
+    ContainerObserved, ContainerState, ExitCause, Millis, Observed, OnFailure, PauseCause, Phase, Revision,
     RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
 };
 use store::State;
@@ -25,6 +26,7 @@ use crate::{
     slot_replica::SlotReplica,
     stages,
     startup::{self, Dependencies},
+    watch,
 };
 
 pub(crate) enum Verdict {
@@ -58,6 +60,15 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
         return failed_dependency(draft).map_or(Verdict::Continue, pause);
     }
     let failed = |reason| (reason, PauseCause::Failure);
+    // The program itself may work, and the older one might damage the data that it has upgraded.
+    let outside_cause = || {
+        failed_dependency(draft)
+            .map(failed)
+            .or_else(|| Some((error_rates::failed_trial(draft)?, PauseCause::ErrorRate)))
+    };
+    if let Some((reason, cause)) = has_upgraded_data(draft).then(outside_cause).flatten() {
+        return Verdict::Pause { reason, cause };
+    }
     let found = failed_dependency(draft)
         .or_else(|| failed_replica(draft))
         .map(failed)
@@ -71,6 +82,15 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
         },
         OnFailure::Pause | OnFailure::Continue => Verdict::Pause { reason, cause },
     }
+}
+
+/// Whether a new image has started on the data of the old one, in a service with `awaitUpgrades`.
+fn has_upgraded_data(draft: &Draft<'_>) -> bool {
+    let revision = |number| draft.state.revision(&draft.service.key, number);
+    let both = revision(draft.target).zip(draft.rollout.from.and_then(revision));
+    draft.service.spec.update.await_upgrades
+        && draft.replicas().any(|replica| replica.revision == draft.target && replica.was_ever_ready())
+        && both.is_some_and(|(new, old)| new.shares_data_with_other_image(old))
 }
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target. A failed stage
@@ -165,7 +185,9 @@ pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     if seen.was_ever_ready_for(draft.service.spec.update.min_ready, draft.now)
         && replica.closed_port.is_none()
     {
-        return None;
+        let in_watch = || crashed_in_watch(draft, seen).or_else(|| unready_in_watch(draft, replica));
+        let words = watch::covers(draft, replica).then(in_watch)??;
+        return Some(format!("{} {words}", label(draft, replica)));
     }
     let early = || {
         let min_ready = draft.service.spec.update.min_ready;
@@ -174,7 +196,7 @@ pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     let words = early()
         .or_else(|| Some(format!("failed: {}", seen.hooks.failure.as_ref()?)))
         .or_else(|| ended_for_good(seen))
-        .or_else(|| ended_too_often(draft, seen))
+        .or_else(|| ended_too_often(draft, seen, draft.service.spec.update.min_ready))
         .or_else(|| missed_deadline(draft, replica))?;
     Some(format!("{} {words}", label(draft, replica)))
 }
@@ -204,14 +226,28 @@ fn has_ended_badly(container: &ContainerObserved) -> bool {
     is_over && container.last_exit.as_ref().is_some_and(|exit| !exit.cause.is_success())
 }
 
-fn ended_too_often(draft: &Draft<'_>, seen: &Observed) -> Option<String> {
+fn crashed_in_watch(draft: &Draft<'_>, seen: &Observed) -> Option<String> {
+    ended_for_good(seen).or_else(|| {
+        startup::ended_twice(seen).filter(|container| watch::has_crashed(draft, container))?;
+        ended_too_often(draft, seen, draft.service.spec.update.watch)
+    })
+}
+
+fn unready_in_watch(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+    let detail = replica.message().map(|message| format!(": {message}")).unwrap_or_default();
+    let is_due = watch::recovery_due(draft, replica)? <= draft.now;
+    is_due.then(|| format!("lost its readiness soon after its start{detail}"))
+}
+
+/// `awaited` is the time for which the replica had to stay ready.
+fn ended_too_often(draft: &Draft<'_>, seen: &Observed, awaited: Millis) -> Option<String> {
     let container = startup::ended_twice(seen).filter(|found| !startup::may_wait_for_others(draft, found))?;
     let times = match startup::ends(container) {
         2 => "twice".to_owned(),
         n => format!("{n} times"),
     };
     let missed = match seen.timeline.ready {
-        Some(_) => format!("without staying ready for {}", draft.service.spec.update.min_ready),
+        Some(_) => format!("without staying ready for {awaited}"),
         None => "without becoming ready".to_owned(),
     };
     Some(format!("{} {times} {missed}", exit_words(container)))
@@ -274,7 +310,7 @@ fn exit_words(container: &ContainerObserved) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Bytes, Exit, Millis, Name};
+    use model::{Bytes, Exit, Name};
 
     #[test]
     fn exit_words_describe_each_cause() {

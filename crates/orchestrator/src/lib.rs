@@ -24,7 +24,8 @@
 //! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
 //! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
-//! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors.
+//! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
+//! fails those that crash soon after they have become available.
 //! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
 //! `unhealthy` restarts replicas that hang.
 
@@ -54,6 +55,7 @@ mod startup;
 mod unhealthy;
 mod waiting;
 mod wanted;
+mod watch;
 
 use model::{IdSource, ServiceKey, Timestamp, WaitingOn};
 use store::{Observations, State, Step};
@@ -128,5 +130,5 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
         wake_at: Some(doubt.until),
     });
     let repair = Outlook { waiting_on: Vec::new(), wake_at: unhealthy::restart(draft) };
-    doubt.unwrap_or_default().and(repair).and(Outlook::of(draft))
+    doubt.or_else(|| watch::outlook(draft)).unwrap_or_default().and(repair).and(Outlook::of(draft))
 }

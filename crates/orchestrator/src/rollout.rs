@@ -13,7 +13,7 @@ use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp
 
 use crate::{
     draft::Draft, error_rates, eviction::Eviction, failback, failure, global, holding, scale,
-    slot_replica::SlotReplica, stages,
+    slot_replica::SlotReplica, stages, watch,
 };
 
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.
@@ -268,6 +268,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>) {
         || stages::hides_stopping_replica(draft)
         || draft.rollout.awaited_run.is_some()
         || error_rates::doubt(draft).is_some()
+        || watch::outlook(draft).is_some()
         || !(draft.is_all_available_at_target() || is_back_where_it_began(draft))
     {
         return;

@@ -3,7 +3,7 @@
 
 use model::{Desired, IdSource, Millis, Phase, RolloutPhase, Slot, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica, startup};
+use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica, startup, watch};
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a
 /// replica that fails at once is created. It can be shorter if the cluster's time was set since the creation, but
@@ -113,7 +113,8 @@ fn failed_in_earlier_attempt(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bo
     let has_ended = replica.observed.is_some_and(|seen| {
         let has_ended =
             seen.phase == Phase::Failed || seen.containers.iter().any(|one| startup::ends(one) > 0);
-        has_ended && seen.ready_since.is_none() && !seen.was_ever_ready_for(min_ready, draft.now)
+        let is_unproven = || !seen.was_ever_ready_for(min_ready, draft.now) || watch::covers(draft, replica);
+        has_ended && seen.ready_since.is_none() && is_unproven()
     });
     is_retried
         && !replica.may_be_upgrading

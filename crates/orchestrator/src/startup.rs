@@ -10,7 +10,7 @@
 //! Exits of a command that does not exist or cannot be executed are never tolerated.
 //!
 //! `dependsOn` states the order explicitly: no new replica starts before the rollouts of those services have ended.
-//! The exceptions are in `early_start`.
+//! The exceptions are in `early_start` and `watch`.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use model::{
     RevisionStatus, RolloutPhase, Service, ServiceKey, Timestamp,
 };
 
-use crate::{draft::Draft, early_start};
+use crate::{draft::Draft, early_start, watch};
 
 /// How long exits are tolerated after the rollout of another service has ended. Longer than the restart backoff of a
 /// node at that point.
@@ -108,8 +108,10 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
             continue;
         }
         match &dependency.rollout.phase {
-            // Its previous replicas are only kept for an undo.
-            RolloutPhase::Progressing if store::has_switched(dependency) => {
+            // Its new replicas have all the traffic.
+            RolloutPhase::Progressing
+                if store::has_switched(dependency) || watch::is_only_watched(draft.state, dependency) =>
+            {
                 ready_since = ready_since.max(Some(dependency.rollout.progressed_at));
             }
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {

@@ -12,6 +12,7 @@ use crate::{
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
     startup::Dependencies,
+    watch,
 };
 
 /// The part of a [`crate::Plan`] that concerns the time after its steps.
@@ -173,7 +174,11 @@ fn deadlines(draft: &Draft<'_>) -> Vec<Timestamp> {
         RolloutPhase::Progressing if policy.on_failure != OnFailure::Continue => {
             // The replicas of an earlier attempt are replaced at their deadlines.
             let successors = draft.wanted_slots().filter_map(|slot| draft.successor(slot));
-            let healthy = successors.filter_map(|new| failure::healthy_due(draft, &new).map(|(_, due)| due));
+            let healthy = successors.filter_map(|new| {
+                failure::healthy_due(draft, &new)
+                    .map(|(_, due)| due)
+                    .or_else(|| watch::recovery_due(draft, &new))
+            });
             healthy.chain(progress).collect()
         }
         RolloutPhase::RollingBack { .. } => progress.into_iter().collect(),

@@ -103,6 +103,7 @@ table::conversions! {
         order: value(v1::UpdateOrder),
         overlaps_with_data: same,
         min_ready as min_ready_ms: newtype(model::Millis),
+        watch as watch_ms: newtype(model::Millis),
         healthy_deadline as healthy_deadline_ms: newtype(model::Millis),
         progress_deadline as progress_deadline_ms: newtype(model::Millis),
         on_failure: value(v1::OnFailure),

@@ -17,6 +17,9 @@ use super::{Context, health};
 const MIN_READY_CHECKED_MS: u64 = 1_000;
 const MIN_READY_UNCHECKED_MS: u64 = 2_000;
 
+/// `watch` of services without `monitor`. All services of an apply spend it at the same time.
+const WATCH: &str = "10s";
+
 /// The default of `healthyDeadline`, which is also the distance to that of `progressDeadline`.
 const DEADLINE_MS: u64 = 300_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -314,6 +317,9 @@ pub(super) fn update<'a>(workload: &Workload<'a>, start_limit_ms: Option<u64>, s
     let min_ready = span("monitor").unwrap_or(usual).max(span("delay").unwrap_or(0)).min(HOUR_MS);
     let deadline = start_limit_ms.unwrap_or(0).clamp(DEADLINE_MS, 12 * HOUR_MS);
     spec.set("update.minReady", format!("{min_ready}ms"), origin);
+    if span("monitor").is_none() {
+        spec.set("update.watch", WATCH, origin);
+    }
     spec.set("update.healthyDeadline", format!("{deadline}ms"), origin);
     spec.set("update.progressDeadline", format!("{}ms", deadline + DEADLINE_MS.max(2 * min_ready)), origin);
     // Docker never ends a program because it starts slowly. The volumes of the image are not known here.

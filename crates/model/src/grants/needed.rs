@@ -117,6 +117,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         order: _,
         overlaps_with_data: _,
         min_ready: _,
+        watch: _,
         healthy_deadline: _,
         progress_deadline: _,
         on_failure: _,

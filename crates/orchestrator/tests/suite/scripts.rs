@@ -7,7 +7,7 @@
 //! apply web template=2 [replicas= surge= unavailable= order= min-ready= healthy-deadline= progress-deadline=
 //!       on-failure= loss=30s on-partition= needs=disk:ssd after=db after-start=db restart=2 secret=2 route=a.test
 //!       steps=10:5m,50:manual steps=none blue-green=manual:5m after-optional=db await-upgrades=true
-//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always]
+//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always watch=10s]
 //!                         omitted fields keep their values, except after: a service that this one depends on
 //! service db              selects the service of the following lines
 //! scale web 5 | undo web 1 | delete web

@@ -81,6 +81,7 @@ pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
             spec.image_policy = if is_built { ImagePolicy::Always } else { ImagePolicy::Keep };
         }
         (spec.update.await_upgrades, spec.update.fail_fast) = (false, false);
+        spec.update.watch = model::Millis::ZERO;
         spec.depends_on_optional.clear();
         spec.check_timing.clear();
         spec.container_files = ContainerFiles::Discard;

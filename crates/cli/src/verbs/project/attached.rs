@@ -26,10 +26,12 @@ use crate::{
 pub(super) async fn up(
     client: &mut Client,
     global: &Global,
-    input: Input,
+    mut input: Input,
     args: &args::Up,
     dialect: Dialect,
 ) -> Result<ExitCode, Failure> {
+    // The logs and the exit codes of programs that end soon are the result of this command.
+    input.translated_mut().for_each(|(_, service)| service.spec.update.watch = model::Millis::ZERO);
     let selected = Vec::from_iter(input.manifests.services().map(|service| service.key.clone()));
     let watched = watched(args, &selected, &global.namespace);
     let names =

@@ -143,7 +143,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "deploy.update_config", paths: &["services.*.deploy.update_config"], rows: &[
         ("order", Translated("`update.order`. The default is `start-first`, but `stop-first` for: a single replica that writes to a volume; writable paths, devices or the network of the node; a service without ports that has `container_name` or `restart: \"no\"`")),
         ("parallelism", Translated("`maxSurge` or `maxUnavailable`")),
-        ("monitor delay", Translated("the longer one is `minReady`. The default is 1 second with a `healthcheck`, and otherwise 2")),
+        ("monitor delay", Translated("the longer one is `minReady`. The default is 1 second with a `healthcheck`, and otherwise 2. Without `monitor`, `watch` is 10 seconds")),
         ("failure_action", Translated("`onFailure`, by default `rollback`")),
         ("max_failure_ratio", Ignored("the first replica that fails ends the rollout")),
     ] },

@@ -40,6 +40,7 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
         "files" if value == "keep" => spec.container_files = model::ContainerFiles::Keep,
         "runs" if value == "once" => spec.template.restart.when = model::RestartWhen::Once,
         "fail-fast" => update.fail_fast = value.parse().ok()?,
+        "watch" => update.watch = millis(value),
         "writes" => {
             let (source, target) = (value.to_owned(), value.to_owned());
             let mount = model::Mount::HostPath { source, target, read_only: false, create: false, pin: None };
