@@ -103,7 +103,7 @@ impl Agent {
                             interval = Duration::from_millis(heard.next_ms);
                             continue;
                         }
-                        Some(Hears::Servers(_) | Hears::Directory(_) | Hears::Open(_) | Hears::Volumes(_)) => continue,
+                        Some(Hears::Servers(_) | Hears::Directory(_) | Hears::Open(_) | Hears::Volumes(_) | Hears::Trial(_)) => continue,
                         None => return Status::unavailable("the session ended"),
                     },
                     Err(status) => return status,

@@ -410,6 +410,9 @@ impl Agent {
                 self.send_to_server(ToServer::Message(AgentMessage::Volumes(report)))
             }
             LoopEvent::ProxyReported(report) => self.send_to_server(ToServer::Proxy(report)),
+            LoopEvent::TrialAnswered(answer) => {
+                self.send_to_server(ToServer::Message(AgentMessage::Trial(answer)))
+            }
             LoopEvent::GetProxyStatus { answer } => {
                 // A batch may hold an order back.
                 self.release_and_commit();

@@ -9,3 +9,4 @@ pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod stop;
 mod storage;
+pub(crate) mod trial;

@@ -17,21 +17,35 @@ pub(crate) enum LoopEvent {
     /// A session is being opened and needs the observed state of all replicas for its hello.
     SessionOpening,
     /// Requests the observed state of one replica.
-    GetObserved { replica: ReplicaId, answer: oneshot::Sender<Option<Observed>> },
+    GetObserved {
+        replica: ReplicaId,
+        answer: oneshot::Sender<Option<Observed>>,
+    },
     /// Requests the observed state of all replicas, with their services.
-    ListReplicas { answer: oneshot::Sender<Vec<Overview>> },
+    ListReplicas {
+        answer: oneshot::Sender<Vec<Overview>>,
+    },
     /// A client wants to supply the command of an attached attempt. The answer is the reason of a refusal.
-    Attach { replica: ReplicaId, answer: oneshot::Sender<Result<(), String>> },
+    Attach {
+        replica: ReplicaId,
+        answer: oneshot::Sender<Result<(), String>>,
+    },
     /// Requests an image that no replica on this node needs yet.
-    FetchImage { wanted: WantedImage, done: oneshot::Sender<Result<(), String>> },
+    FetchImage {
+        wanted: WantedImage,
+        done: oneshot::Sender<Result<(), String>>,
+    },
     /// An image was added, or its name was removed.
     ImagesChanged,
     /// The state of the work for volumes has changed.
     VolumesReported(VolumeReport),
     /// The proxy has counted responses, or the replicas that it drains have changed.
     ProxyReported(ProxyReport),
+    TrialAnswered(model::TrialAnswer),
     /// Requests the state of the proxy.
-    GetProxyStatus { answer: oneshot::Sender<ProxyStatus> },
+    GetProxyStatus {
+        answer: oneshot::Sender<ProxyStatus>,
+    },
     /// Requests the removal of images that neither this node nor the cluster needs.
     CollectGarbage,
     /// The host has lost IPv6. The agent ends, because it chooses the versions of IP when it starts.

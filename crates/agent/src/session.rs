@@ -40,6 +40,7 @@ use tonic::{Streaming, transport::Channel};
 use trust::tunnel_key::TunnelKeyPair;
 
 use crate::{
+    containers::trial,
     event::{EventSender, LoopEvent},
     host::{Host, Meter},
     relay,
@@ -47,6 +48,7 @@ use crate::{
         identity::{Identity, IdentityError},
         lease_file::LeaseFile,
     },
+    tasks::spawn_contained,
 };
 
 pub(crate) use endpoints::ServerEndpoints;
@@ -474,6 +476,10 @@ impl Session {
                 self.host.volume_orders.send_replace(orders);
                 Ok(())
             }
+            Some(Message::Trial(request)) => {
+                spawn_contained(trial::run(self.host.clone(), request.try_into()?, self.events.clone()));
+                Ok(())
+            }
             Some(Message::Heard(reply)) => {
                 let reply = HeartbeatReply::from(reply);
                 self.scatter = Duration::from_millis(reply.scatter.0);
@@ -523,7 +529,9 @@ impl Session {
 fn is_from_leader(message: &v1::ServerMessage) -> bool {
     match message.message {
         Some(Message::Dispatch(_) | Message::Directory(_) | Message::Heard(_)) => true,
-        Some(Message::Open(_) | Message::Servers(_) | Message::Volumes(_)) | None => false,
+        Some(Message::Open(_) | Message::Servers(_) | Message::Volumes(_) | Message::Trial(_)) | None => {
+            false
+        }
     }
 }
 

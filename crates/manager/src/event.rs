@@ -87,6 +87,11 @@ pub enum Event {
         session: SessionId,
         report: ProxyReport,
     },
+    /// The answer to an [`Effect::Trial`].
+    SessionTrial {
+        session: SessionId,
+        answer: model::TrialAnswer,
+    },
     SessionClosed {
         session: SessionId,
     },
@@ -148,6 +153,11 @@ pub enum Effect {
     VolumeOrders {
         session: SessionId,
         orders: VolumeOrders,
+    },
+    /// Let a node send a request to one of its replicas.
+    Trial {
+        session: SessionId,
+        request: model::TrialRequest,
     },
     /// Answer a heartbeat of an agent, which renews its lease.
     HeartbeatReply {

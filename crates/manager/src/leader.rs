@@ -126,6 +126,7 @@ impl<C: Codec> Manager<C> {
                 | Event::SessionDirectoryApplied { .. }
                 | Event::SessionVolumes { .. }
                 | Event::SessionProxy { .. }
+                | Event::SessionTrial { .. }
                 | Event::SessionClosed { .. } => {}
                 Event::Tick
                 | Event::Read { .. }
@@ -178,6 +179,9 @@ impl<C: Codec> Manager<C> {
         self.add_schedule(now, &key, &mut plan);
         self.leader.timers.set(&key, plan.wake_at);
         self.set_waiting_on(&key, plan.waiting_on);
+        if let Some(request) = plan.trial {
+            self.send_trial(now, request);
+        }
         if let Some(later) = self.delay_progress(now, &key, &plan.steps) {
             let wake_at = plan.wake_at.map_or(later, |at| at.min(later));
             return self.leader.timers.set(&key, Some(wake_at));

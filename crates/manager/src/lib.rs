@@ -291,6 +291,7 @@ impl<C: Codec> Manager<C> {
             }
             Event::SessionVolumes { session, report } => self.volumes_reported(now, session, report),
             Event::SessionProxy { session, report } => self.proxy_reported(now, session, report),
+            Event::SessionTrial { session, answer } => self.trial_answered(now, session, answer),
             Event::SessionClosed { session } => self.close_session(now, session),
             Event::Peer { message, level } => self.receive_peer_message(message, level),
             Event::PeerDisconnected { peer } => self.membership.forget_level(peer),

@@ -279,6 +279,10 @@ impl Sessions {
         open.leftovers.is_none().then_some(open.node)
     }
 
+    pub(crate) fn of_node(&self, node: NodeId) -> Option<SessionId> {
+        self.by_node.get(&node).copied()
+    }
+
     /// Compares the assignments of a node with those that were sent, in this step.
     pub(crate) fn mark_dirty(&mut self, node: NodeId) {
         self.dirty.insert(node);

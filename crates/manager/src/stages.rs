@@ -1,9 +1,12 @@
 //! Requests of users about the stages of a rollout, and the responses by which rollouts are judged.
 
-use model::{Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
+use model::{
+    Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
+    TrialAnswer, TrialRequest,
+};
 use store::{AFTER_STAGES, Command, Step};
 
-use crate::{Codec, Manager, RequestError, RunError, requests};
+use crate::{Codec, Effect, Manager, RequestError, RunError, SessionId, requests};
 
 /// The time in which a program that has one port may open others.
 const FURTHER_PORTS: Millis = Millis::from_secs(30);
@@ -94,6 +97,22 @@ impl<C: Codec> Manager<C> {
             return Err(RunError::NoRollouts(key.clone()).into());
         }
         Ok(service)
+    }
+
+    /// Without a session, the request is recorded all the same, and is lost like one whose session ends.
+    pub(crate) fn send_trial(&mut self, now: Timestamp, request: TrialRequest) {
+        self.observed.change().trials.ask(&self.state, request.replica, now);
+        let node = self.state.replica(request.replica).and_then(|replica| replica.node);
+        let session = node.and_then(|node| self.sessions.of_node(node));
+        self.effects.extend(session.map(|session| Effect::Trial { session, request }));
+    }
+
+    pub(crate) fn trial_answered(&mut self, now: Timestamp, session: SessionId, answer: TrialAnswer) {
+        let Some(node) = self.sessions.heard(session, now) else { return };
+        if self.state.replica(answer.replica).is_some_and(|replica| replica.node == Some(node)) {
+            let service = self.observed.change().trials.answer(&self.state, answer, now);
+            self.mark_dirty(service);
+        }
     }
 
     /// Counts the responses of one proxy. Readers see the rates only in the plans of rollouts, so no view is published.

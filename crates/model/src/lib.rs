@@ -71,6 +71,7 @@ mod severity;
 pub mod stage;
 pub mod template;
 pub mod token;
+mod trial;
 pub mod trust;
 pub mod value_set;
 pub mod volume;
@@ -169,6 +170,7 @@ pub use template::{Backoff, HostAddress, Port, ReplicaTemplate, RestartPolicy, R
 pub use token::{
     AccessRole, AccessToken, HostRole, JoinToken, RemainingUses, RoleBinding, Scope, SecretHash,
 };
+pub use trial::{TrialAnswer, TrialRequest};
 pub use trust::{ClusterTrust, HostTrust, Pin, PinError, RegistryLogin, SecretText};
 pub use value_set::{
     Content, EnvValue, MountedValues, SecretBytes, TextPart, TextTemplate, ValueRef, ValueSet, ValueSetKey,

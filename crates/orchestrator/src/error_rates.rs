@@ -1,4 +1,5 @@
-//! Rollouts whose replicas are ready, but answer with errors. [`store::ResponseCounts`] compares the revisions.
+//! Rollouts whose replicas are ready, but answer with errors. [`store::ResponseCounts`] compares the revisions by
+//! the requests of visitors, and `trial` by its own.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use model::{
 };
 use store::{Comparison, Finding, NodeStatus};
 
-use crate::draft::Draft;
+use crate::{draft::Draft, trial};
 
 /// Servers below feature level 22 recognize the pause by these words, also during an upgrade.
 const REASON: &str = "too many 5xx responses";
@@ -29,10 +30,20 @@ pub(crate) struct Doubt {
 /// Returns the reason if the target has clearly more errors than the previous revision, or has been suspect for as long
 /// as the progress deadline allows.
 pub(crate) fn failure(draft: &Draft<'_>) -> Option<String> {
+    failed_trial(draft).or_else(|| failed_visits(draft))
+}
+
+pub(crate) fn failed_trial(draft: &Draft<'_>) -> Option<String> {
+    let trial::Next::Fail(reason) = trial::next(draft)? else { return None };
+    Some(format!("{REASON}: {reason}"))
+}
+
+fn failed_visits(draft: &Draft<'_>) -> Option<String> {
     let Comparison { old_revision, old, new, finding, .. } =
         draft.observations.responses().compare(draft.service)?;
     let is_worse = finding == Finding::Worse && is_on_trial(draft, old_revision) && !awaits_neighbour(draft);
-    let is_overdue = draft.progress_due().is_some_and(|due| due <= draft.now) && suspicion(draft).is_some();
+    let is_overdue =
+        draft.progress_due().is_some_and(|due| due <= draft.now) && recent_errors(draft).is_some();
     let before = if old.total > 0 {
         format!(", but {} to revision {old_revision}", old.in_words())
     } else {
@@ -59,8 +70,15 @@ fn awaits_neighbour(draft: &Draft<'_>) -> bool {
         && draft.state.services().any(is_out)
 }
 
-/// Returns the doubt about a target whose latest responses have many errors. Old replicas stay meanwhile.
+/// Returns the doubt about a target that has many errors, or whose trial has not ended. Old replicas stay meanwhile.
 pub(crate) fn suspicion(draft: &Draft<'_>) -> Option<Doubt> {
+    recent_errors(draft).or_else(|| {
+        let until = trial::awaited_until(draft)?;
+        Some(Doubt { reason: format!("comparing revision {} with a trial request", draft.target), until })
+    })
+}
+
+fn recent_errors(draft: &Draft<'_>) -> Option<Doubt> {
     let until = draft.observations.responses().compare(draft.service)?.suspect_until?;
     let reason = format!("revision {} has answered with errors; waiting for further requests", draft.target);
     (draft.now < until && rival(draft).is_some()).then_some(Doubt { reason, until })
@@ -71,8 +89,9 @@ pub(crate) fn suspicion(draft: &Draft<'_>) -> Option<Doubt> {
 pub(crate) fn doubt(draft: &Draft<'_>) -> Option<Doubt> {
     let (old, responses, started_at) =
         (rival(draft)?, draft.observations.responses(), draft.rollout.started_at);
-    if responses.compare(draft.service).is_some() {
-        return suspicion(draft);
+    let suspicion = suspicion(draft);
+    if suspicion.is_some() || responses.compare(draft.service).is_some() {
+        return suspicion;
     }
     // A new leader knows nothing about the traffic.
     let reconnected = proxy_sessions(draft).flatten().min().filter(|since| *since > started_at);
@@ -95,7 +114,7 @@ pub(crate) fn proxy_sessions(draft: &Draft<'_>) -> impl Iterator<Item = Option<T
 }
 
 /// Returns the previous revision if responses decide about the target.
-fn rival(draft: &Draft<'_>) -> Option<RevisionNumber> {
+pub(crate) fn rival(draft: &Draft<'_>) -> Option<RevisionNumber> {
     let spec = &draft.service.spec;
     let is_judged = !spec.routes.is_empty()
         && spec.update.on_failure != OnFailure::Continue

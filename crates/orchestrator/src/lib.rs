@@ -52,12 +52,13 @@ mod shared_volumes;
 mod slot_replica;
 mod stages;
 mod startup;
+mod trial;
 mod unhealthy;
 mod waiting;
 mod wanted;
 mod watch;
 
-use model::{IdSource, ServiceKey, Timestamp, WaitingOn};
+use model::{IdSource, ServiceKey, Timestamp, TrialRequest, WaitingOn};
 use store::{Observations, State, Step};
 
 pub use counts::{Counts, counts};
@@ -78,6 +79,8 @@ pub struct Plan {
     pub waiting_on: Vec<WaitingOn>,
     /// The earliest time at which the plan may change without an event; always later than now.
     pub wake_at: Option<Timestamp>,
+    /// A request for the node of its replica. The caller records it in [`Observations::trials`].
+    pub trial: Option<TrialRequest>,
 }
 
 /// Plans all steps that `service` may take now.
@@ -113,9 +116,13 @@ pub fn reconcile(
     let runs = runs::plan(state, observed, service, &dependencies, ids, now);
     let Outlook { waiting_on, wake_at } =
         outlook.and(Outlook { waiting_on: runs.waiting_on, wake_at: runs.wake_at });
+    let trial = match trial::next(&draft) {
+        Some(trial::Next::Ask(request)) => Some(request),
+        Some(trial::Next::Wait(_) | trial::Next::Fail(_)) | None => None,
+    };
     // The steps of runs are first, because the last step of the service may remove it.
     let steps = runs.steps.into_iter().chain(draft.into_steps()).collect();
-    Plan { steps, waiting_on, wake_at }
+    Plan { steps, waiting_on, wake_at, trial }
 }
 
 /// Plans a service whose rollout is in no stage.

@@ -192,20 +192,26 @@ pub(crate) fn is_first_deploy(draft: &Draft<'_>) -> bool {
 
 /// Whether another service of the namespace is starting. Services that depend on this one, that fail themselves or
 /// that make no progress do not count.
-fn other_services_start(draft: &Draft<'_>, may_be_needed: impl Fn(&Name) -> bool) -> bool {
+pub(crate) fn other_services_start(draft: &Draft<'_>, may_be_needed: impl Fn(&Name) -> bool) -> bool {
     let key = &draft.service.key;
     let others =
         draft.state.services().filter(|other| other.key.namespace == key.namespace && other.key != *key);
     let mut others = others.filter(|other| may_be_needed(&other.key.name) && !depends_on(draft, other, key));
+    let is_recent =
+        |at: Timestamp| at >= draft.rollout.started_at && at <= draft.now && draft.now < at + TOLERATED_AFTER;
     others.any(|other| match other.rollout.phase {
+        RolloutPhase::Progressing if watch::is_only_watched(draft.state, other) => {
+            is_recent(other.rollout.progressed_at)
+        }
         RolloutPhase::Progressing => {
             let must_start_by = other.rollout.started_at + other.spec.update.healthy_deadline;
             draft.now < must_start_by && starts(draft, other)
         }
         // The other rollout ended during this one.
-        RolloutPhase::Completed { at } => {
-            at >= draft.rollout.started_at && at <= draft.now && draft.now < at + TOLERATED_AFTER
+        RolloutPhase::Completed { .. } if other.spec.update.watch > Millis::ZERO => {
+            is_recent(other.rollout.progressed_at)
         }
+        RolloutPhase::Completed { at } => is_recent(at),
         RolloutPhase::RollingBack { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
             false
         }

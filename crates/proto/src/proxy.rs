@@ -66,6 +66,19 @@ table::conversions! {
         outliers as outliers_ipv4: each(ipv4),
     }
 
+    model::TrialRequest as v1::TrialRequest {
+        replica: newtype(model::ReplicaId),
+        port: port,
+        host: parsed,
+        path: same,
+        is_secure: same,
+    }
+
+    model::TrialAnswer as v1::TrialAnswer {
+        replica: newtype(model::ReplicaId),
+        status: optional(ranged(100..=999)),
+    }
+
     Responses as v1::Responses {
         service: required,
         revision: newtype(RevisionNumber),

@@ -261,6 +261,7 @@ impl World {
             Effect::VolumeOrders { session, orders } => {
                 self.send_to_agent(session, ServerMessage::Volumes(orders));
             }
+            Effect::Trial { .. } => unreachable!("simulated hosts report no open ports"),
             Effect::HeartbeatReply { session, reply } => {
                 self.send_to_agent(session, ServerMessage::Heard(reply))
             }

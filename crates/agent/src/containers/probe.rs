@@ -88,13 +88,26 @@ fn failure(path: &str, reason: &str) -> ActionError {
 
 /// Sends one request, for `name` or else for the address.
 async fn status(addresses: &[SocketAddr], path: &str, name: Option<&str>) -> Result<u16, ActionError> {
+    status_with(addresses, path, name.map(|name| ("host", name)).as_slice()).await
+}
+
+/// Sends one request with these headers. Without `host`, it is for the address.
+pub(super) async fn status_with(
+    addresses: &[SocketAddr],
+    path: &str,
+    headers: &[(&str, &str)],
+) -> Result<u16, ActionError> {
     let failed = |error: &dyn std::error::Error| failure(path, &chain(error));
     let stream = connect(addresses).await?;
     let address = stream.peer_addr().map_err(|error| failed(&error))?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-    let request = Request::get(path)
-        .header(header::HOST, name.map_or_else(|| address.to_string(), str::to_owned))
+    let mut request =
+        headers.iter().fold(Request::get(path), |request, (name, value)| request.header(*name, *value));
+    if !headers.iter().any(|(name, _)| *name == header::HOST) {
+        request = request.header(header::HOST, address.to_string());
+    }
+    let request = request
         .header(header::USER_AGENT, "wharf-probe")
         .header(header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())

@@ -219,6 +219,7 @@ impl Received {
             AgentMessage::Introduction { .. } => panic!("the agents of these tests have a subnet"),
             AgentMessage::Images(_)
             | AgentMessage::Volumes(_)
+            | AgentMessage::Trial(_)
             | AgentMessage::Acknowledged { .. }
             | AgentMessage::TrustReport(..)
             | AgentMessage::Proxy(_)

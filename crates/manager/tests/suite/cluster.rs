@@ -218,7 +218,10 @@ impl Cluster {
                 let to = self.agents.values_mut().find(|agent| agent.session == Some((id, session)));
                 to.into_iter().for_each(|agent| agent.volumes.hear(orders.clone()));
             }
-            Effect::MembersReply { .. } | Effect::HeartbeatReply { .. } | Effect::Directory { .. } => {}
+            Effect::MembersReply { .. }
+            | Effect::HeartbeatReply { .. }
+            | Effect::Directory { .. }
+            | Effect::Trial { .. } => {}
             Effect::Removed { .. } => self.members.get_mut(&id).unwrap().manager = None,
             Effect::Fatal { reason } => {
                 assert!(self.is_mixed, "server {id} gives up: {reason}");

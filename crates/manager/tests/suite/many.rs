@@ -198,6 +198,7 @@ impl LargeCluster {
             | Effect::MembersReply { .. }
             | Effect::Directory { .. }
             | Effect::VolumeOrders { .. }
+            | Effect::Trial { .. }
             | Effect::ReadReady { .. }
             | Effect::Snapshot { .. }
             | Effect::Removed { .. } => {}

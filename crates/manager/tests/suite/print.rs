@@ -96,7 +96,7 @@ impl Printer {
                 let node = self.node(*session);
                 self.say(format!("{id} tells {node}: {}", directory(update)));
             }
-            Effect::Directory { .. } => {}
+            Effect::Directory { .. } | Effect::Trial { .. } => {}
             Effect::VolumeOrders { orders, .. } if orders.is_empty() => {}
             Effect::VolumeOrders { session, orders } => {
                 let node = self.node(*session);

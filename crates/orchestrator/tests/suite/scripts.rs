@@ -7,7 +7,7 @@
 //! apply web template=2 [replicas= surge= unavailable= order= min-ready= healthy-deadline= progress-deadline=
 //!       on-failure= loss=30s on-partition= needs=disk:ssd after=db after-start=db restart=2 secret=2 route=a.test
 //!       steps=10:5m,50:manual steps=none blue-green=manual:5m after-optional=db await-upgrades=true
-//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always watch=10s]
+//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always watch=10s port=80]
 //!                         omitted fields keep their values, except after: a service that this one depends on
 //! service db              selects the service of the following lines
 //! scale web 5 | undo web 1 | delete web
@@ -16,9 +16,10 @@
 //! stop web | start web    instructions, like `signal web`; the event `stopped` says that a node has carried out a stop
 //! respond 1=0/90 2=5/10   a proxy reports the failed and all responses of revisions
 //! respond for 4s 2=5/10   the same after each second
+//! trial for 4s 1=200 2=500   plans every 100 ms and answers its trial requests; other revisions give no status
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
 //!                         failing CODE (its sidecar is still being stopped), completed, stopping, removed,
-//!                         instructed, saying WORDS; web.*@1 selects all kept replicas of revision 1
+//!                         instructed, listening, saying WORDS; web.*@1 selects all kept replicas of revision 1
 //! advance 30s | set back 10m          set back: the leader sets the time back, and converts its observations
 //! node n1 silent | node n1 ready
 //! node n1 down | node n1 up | drain n1 [30s] | uncordon n1 | label n1 disk=ssd | label n1 disk-
@@ -153,6 +154,7 @@ impl Script {
             ["respond", counts @ ..] => {
                 self.cluster.respond(&self.service, counts.iter().map(|one| read::responses(one)))
             }
+            ["trial", "for", span, statuses @ ..] => self.trial(read::millis(span), statuses),
             ["observe", which, what @ ..] => self.observe(which, what, place),
             ["advance", span] => self.cluster.now = self.cluster.now + read::millis(span),
             ["set", "back", span] => {
@@ -209,6 +211,25 @@ impl Script {
         }
     }
 
+    /// Prints the number of requests to each revision, and all steps.
+    fn trial(&mut self, span: Millis, statuses: &[&str]) {
+        let mut asked = std::collections::BTreeMap::new();
+        for _ in 0..span.0 / 100 {
+            self.cluster.now = self.cluster.now + Millis(100);
+            let plan = self.step();
+            plan.steps.iter().for_each(|step| self.print_step(step));
+            let Some(model::TrialRequest { replica, .. }) = plan.trial else { continue };
+            let Cluster { state, observed, now, .. } = &mut self.cluster;
+            let revision = state.replica(replica).unwrap().revision;
+            let status =
+                statuses.iter().find_map(|it| it.strip_prefix(&format!("{revision}="))?.parse().ok());
+            observed.trials.ask(state, replica, *now);
+            observed.trials.answer(state, model::TrialAnswer { replica, status }, *now).unwrap();
+            *asked.entry(revision.0).or_insert(0) += 1;
+        }
+        writeln!(self.out, "asked: {asked:?}").unwrap();
+    }
+
     fn user(&mut self, command: Command) {
         if let Err(rejected) = self.cluster.commit(command) {
             writeln!(self.out, "rejected: {rejected}").unwrap();
@@ -232,6 +253,7 @@ impl Script {
                     seen.instruction.number = last.number;
                 }
                 ["instructed"] => seen.instruction = last,
+                ["listening"] => seen.listens = true,
                 ["unready"] => crate::support::unready(seen, now),
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),

@@ -4405,6 +4405,29 @@ pub struct RouteSample {
     #[prost(fixed32, repeated, tag = "4")]
     pub outliers_ipv4: ::prost::alloc::vec::Vec<u32>,
 }
+/// A GET request that the agent sends to one of its replicas, so that a rollout can compare two revisions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrialRequest {
+    #[prost(fixed64, tag = "1")]
+    pub replica: u64,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub path: ::prost::alloc::string::String,
+    /// Whether visitors use HTTPS.
+    #[prost(bool, tag = "5")]
+    pub is_secure: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrialAnswer {
+    #[prost(fixed64, tag = "1")]
+    pub replica: u64,
+    /// Absent if there was no HTTP response in time.
+    #[prost(uint32, optional, tag = "2")]
+    pub status: ::core::option::Option<u32>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRoutesRequest {
     /// Empty: all.
@@ -12928,7 +12951,10 @@ pub struct GetRegistryLoginResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(
+        oneof = "agent_message::Message",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11"
+    )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -12957,6 +12983,8 @@ pub mod agent_message {
         /// Sent only while routes exist, or replicas of former routes drain. It precedes the `in_force` that it concerns.
         #[prost(message, tag = "10")]
         Proxy(super::ProxyReport),
+        #[prost(message, tag = "11")]
+        Trial(super::TrialAnswer),
     }
 }
 /// The first message of a session that ends when the node has a subnet.
@@ -13076,7 +13104,7 @@ pub struct Acknowledged {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServerMessage {
-    #[prost(oneof = "server_message::Message", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "server_message::Message", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub message: ::core::option::Option<server_message::Message>,
 }
 /// Nested message and enum types in `ServerMessage`.
@@ -13096,6 +13124,9 @@ pub mod server_message {
         /// Sent after each change, and at the start of a session unless it is empty.
         #[prost(message, tag = "6")]
         Volumes(super::VolumeOrders),
+        /// Since feature level 23.
+        #[prost(message, tag = "7")]
+        Trial(super::TrialRequest),
     }
 }
 /// The directory of the cluster: its nodes with their ready replicas, and its services.

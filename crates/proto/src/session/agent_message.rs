@@ -44,6 +44,7 @@ pub enum AgentMessage {
     /// The state of the node's work for volumes.
     Volumes(VolumeReport),
     Proxy(ProxyReport),
+    Trial(model::TrialAnswer),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +119,7 @@ table::oneofs! {
         DirectoryApplied { version: same } => InForce(v1::InForce),
         Volumes(report: message) => Volumes in "volumes",
         Proxy(report: message) => Proxy in "proxy",
+        Trial(answer: message) => Trial in "trial",
         @encode {
             AgentMessage::TrustReport(host, belief) => Message::Believes(trust::belief_of(*host, *belief)),
         }

@@ -307,6 +307,9 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
         any::<u64>().prop_map(|version| AgentMessage::DirectoryApplied { version }),
         super::volumes::report().prop_map(AgentMessage::Volumes),
         super::proxy_report().prop_map(AgentMessage::Proxy),
+        (any::<u64>(), proptest::option::of(100..600_u16)).prop_map(|(id, status)| {
+            AgentMessage::Trial(model::TrialAnswer { replica: model::ReplicaId(id), status })
+        }),
     ]
 }
 

@@ -415,6 +415,7 @@ async fn handle_message(
             text_limits::limit_proxy_report(&mut report);
             Event::SessionProxy { session, report }
         }
+        AgentMessage::Trial(answer) => Event::SessionTrial { session, answer },
         // Nothing waits for acknowledgements.
         AgentMessage::Acknowledged { .. } => return Ok(()),
     };

@@ -40,6 +40,7 @@ pub(super) async fn send_messages(
                 ToAgent::Dispatch(dispatch) => Message::Dispatch((&dispatch).into()),
                 ToAgent::Directory(update) => Message::Directory((&*update).into()),
                 ToAgent::VolumeOrders(orders) => Message::Volumes((&orders).into()),
+                ToAgent::Trial(request) => Message::Trial((&request).into()),
                 ToAgent::HeartbeatReply(answer) => match answer.take() {
                     Some(reply) => Message::Heard(reply.into()),
                     None => continue,

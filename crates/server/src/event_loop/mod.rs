@@ -105,6 +105,7 @@ pub enum ToAgent {
     Dispatch(Dispatch),
     Directory(Arc<DirectoryUpdate>),
     VolumeOrders(VolumeOrders),
+    Trial(model::TrialRequest),
     /// The reply to the latest heartbeat.
     HeartbeatReply(LatestHeartbeatReply),
     /// The session is over, for this reason.

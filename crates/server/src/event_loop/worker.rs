@@ -366,6 +366,7 @@ impl Worker {
             Effect::Dispatch { session, dispatch } => self.send(session, ToAgent::Dispatch(dispatch)),
             Effect::Directory { session, update } => self.send(session, ToAgent::Directory(update)),
             Effect::VolumeOrders { session, orders } => self.send(session, ToAgent::VolumeOrders(orders)),
+            Effect::Trial { session, request } => self.send(session, ToAgent::Trial(request)),
             Effect::HeartbeatReply { session, reply } => {
                 if let Some(session) = self.sessions.get_mut(&session) {
                     session.send_heartbeat_reply(reply);

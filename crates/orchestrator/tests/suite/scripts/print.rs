@@ -26,7 +26,7 @@ impl Script {
         }
     }
 
-    fn print_step(&mut self, step: &Step) {
+    pub(crate) fn print_step(&mut self, step: &Step) {
         let label = |id: &ReplicaId| self.cluster.label(*id).to_owned();
         let line = match step {
             Step::Create { id, desired: Desired::Running, .. } => format!("create {}", label(id)),

@@ -64,6 +64,9 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
             // The hash of a template in these tests is its nonce.
             spec.template.restart_nonce += 100;
         }
+        "port" => {
+            spec.template.ports.push(model::Port::new(model::Name::new("http").ok()?, value.parse().ok()?))
+        }
         "route" => spec.routes.push(Route::new(value.parse().ok()?)),
         "steps" if value == "none" => update.strategy = Strategy::Rolling,
         "steps" => update.strategy = Strategy::Canary(value.split(',').map(step).collect::<Option<_>>()?),

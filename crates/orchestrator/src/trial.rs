@@ -1,0 +1,110 @@
+//! The trial: asks the first route of a service of the old and of the new revision, so that a release that answers
+//! only with errors also fails on a site without visitors.
+//!
+//! Each revision normally gets one request. If only the new one answers with an error, both are asked again until it
+//! recovers, the old one fails too, or the error has lasted. Old replicas stay meanwhile. A missing answer proves
+//! nothing, and neither does an error that visitors do not get.
+
+use model::{BackendProtocol, FeatureLevel, Millis, RevisionNumber, Route, Timestamp, Tls, TrialRequest};
+use store::Asked;
+
+use crate::{draft::Draft, error_rates, startup};
+
+/// The time between two requests to a revision that fails.
+const INTERVAL: Millis = Millis::from_secs(1);
+/// The time for which its errors have to last.
+const LASTING: Millis = Millis::from_secs(10);
+/// The time after which a request counts as lost.
+const LOST_AFTER: Millis = Millis(TrialRequest::TIMEOUT.0 + 1_000);
+
+pub(crate) enum Next {
+    Ask(TrialRequest),
+    /// An answer or the next request is due at this time.
+    Wait(Timestamp),
+    Fail(String),
+}
+
+/// Returns the next step of the trial. `None` if it does not hold up the rollout.
+pub(crate) fn next(draft: &Draft<'_>) -> Option<Next> {
+    let old_revision = error_rates::rival(draft)?;
+    let route = draft.service.spec.routes.iter().find(|route| can_be_asked(route))?;
+    let visitors = draft.observations.responses().compare(draft.service);
+    let has_served = visitors.is_some_and(|seen| seen.new.failed < seen.new.total);
+    // Users migrate their data by hand behind a maintenance page.
+    if has_served || draft.service.maintenance.is_some() || !draft.may_start() {
+        return None;
+    }
+    let trial = draft.observations.trials.of(draft.service);
+    if let Some(lost_at) = trial.pending.map(|(_, at)| at + LOST_AFTER).filter(|at| *at > draft.now) {
+        return Some(Next::Wait(lost_at));
+    }
+    let ask = |revision| request(draft, route, revision).map(Next::Ask);
+    let Some(old) = trial.old else { return ask(old_revision) };
+    let old_status = old.status.filter(|status| !is_error(*status))?;
+    let Some(new) = trial.new else { return ask(draft.target) };
+    let new_status = new.status.filter(|status| is_error(*status))?;
+    if draft.now >= new.last_at + INTERVAL {
+        return ask(old_revision).filter(|_| old.last_at <= new.last_at).or_else(|| ask(draft.target));
+    }
+    if !has_lasted(draft, old, new) {
+        return Some(Next::Wait(new.last_at + INTERVAL));
+    }
+    Some(Next::Fail(format!(
+        "GET {} gets status {new_status} from revision {}, but got {old_status} from revision {old_revision}",
+        route.name(),
+        draft.target
+    )))
+}
+
+/// Returns the time until which the rollout waits for the trial.
+pub(crate) fn awaited_until(draft: &Draft<'_>) -> Option<Timestamp> {
+    match next(draft)? {
+        Next::Ask(_) => Some(draft.now + LOST_AFTER),
+        Next::Wait(until) => Some(until),
+        Next::Fail(_) => None,
+    }
+}
+
+/// Whether a plain request for the path of a route is one that a visitor could cause, and its errors count.
+fn can_be_asked(route: &Route) -> bool {
+    route.is_served()
+        && route.host.wildcard_parent().is_none()
+        && route.rewrites.is_empty()
+        && route.protocol != BackendProtocol::Http2
+        && !route.backend_tls
+        && route.max_errors != Some(100)
+}
+
+/// 501 and 505 only say that the program does not understand the request.
+fn is_error(status: u16) -> bool {
+    status >= 500 && !matches!(status, 501 | 505)
+}
+
+fn has_lasted(draft: &Draft<'_>, old: Asked, new: Asked) -> bool {
+    // Programs, and the web servers in front of them, answer so while they start.
+    let may_be_starting = matches!(new.status, Some(502..=504));
+    let patience = if may_be_starting { draft.service.spec.update.healthy_deadline } else { LASTING };
+    // Only the old revision can show that a database which restarts is not the cause.
+    let is_compared = new.last_at.since(old.last_at) < LOST_AFTER;
+    new.last_at.since(new.since) >= patience
+        && (is_compared || !startup::other_services_start(draft, |_| true))
+}
+
+/// Returns the request to a replica of a revision that listens, if there is one.
+fn request(draft: &Draft<'_>, route: &Route, revision: RevisionNumber) -> Option<TrialRequest> {
+    let port = draft.state.route_port(draft.service, revision, route)?;
+    let replica = draft.replicas().find(|replica| {
+        let node = replica.node.and_then(|node| draft.observations.node(node));
+        replica.revision == revision
+            && replica.is_ready()
+            && replica.observed.is_some_and(|seen| seen.listens && !seen.closed_ports.contains(&port))
+            && node.is_some_and(|node| node.level >= FeatureLevel::REPAIRS)
+    })?;
+    Some(TrialRequest {
+        replica: replica.id,
+        port,
+        host: route.host.clone(),
+        path: if route.strip_prefix { "/".to_owned() } else { route.path.clone() },
+        is_secure: route.tls != Tls::Off,
+    })
+}
