@@ -17,6 +17,7 @@ impl<C: Codec> Manager<C> {
         if let Some(node) = self.sessions.heard(session, now) {
             self.observed
                 .change_if(|observed| observed.record_outliers(&self.state, now, node, &report.routes));
+            self.observed.change_if(|observed| observed.rises.record(&self.state, now, node, &report.routes));
             self.observed
                 .change_if(|observed| observed.route_errors.record(&self.state, now, node, report.routes));
             self.sessions.set_draining(session, report.draining);

@@ -140,7 +140,7 @@ pub use probe::{CheckTiming, CheckTimings, Health, Probe, ProbeAction};
 pub use problem::{FailingRoute, Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,
-    Responses, RouteSample,
+    Responses, Rise, RiseOf, RouteSample,
 };
 pub use pulled_image::PulledImage;
 pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameError, PushedReference};

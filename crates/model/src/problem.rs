@@ -195,8 +195,10 @@ kinds! {
     RunFailed = "run-failed", "Job failed";
     RunMissed = "run-missed", "Scheduled run missed";
     RouteFailed = "route-failed", "Route failed";
-    /// Most requests to a route fail, and no other problem explains that.
+    /// Most requests to a route fail, or far more than usual, and no other problem explains that.
     RequestsFail = "requests-fail", "Requests fail";
+    /// Far more requests to a route than usual take seconds.
+    RequestsSlow = "requests-slow", "Requests are slow";
     Maintenance = "maintenance", "Maintenance mode";
     /// A certificate is missing, expires soon, or has expired.
     Certificate = "certificate", "Certificate needs attention";

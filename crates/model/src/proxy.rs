@@ -135,6 +135,27 @@ pub struct RouteSample {
     pub failed_percent: u8,
     /// The replicas of the service that the proxy avoids, because they fail while others work.
     pub outliers: Vec<Ipv4Addr>,
+    pub rise: Option<Rise>,
+}
+
+/// A share of the requests to a route that has been far above the usual one for about a minute or longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rise {
+    pub of: RiseOf,
+    pub percent: u8,
+    pub usual_percent: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RiseOf {
+    /// Including time-outs.
+    Errors,
+    /// Those whose head takes [`Rise::SLOW`] or longer after the end of the request.
+    SlowResponses,
+}
+
+impl Rise {
+    pub const SLOW: crate::Millis = crate::Millis::from_secs(2);
 }
 
 /// The number of responses to the requests that were sent to one revision.

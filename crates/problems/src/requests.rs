@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Release,
-    RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
+    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Release, Rise,
+    RiseOf, RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
-use store::ErrorPeriod;
+use store::ReportedRise;
 
 use crate::{access::closed_login, hosts::is_out, routes::closed_port, symptoms};
 
@@ -29,11 +29,12 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
             closed(view, service, route, now)
                 .or_else(|| failing(view, service, route, now))
                 .or_else(|| stopped(service, route))
+                .or_else(|| unusual(view, service, route, now))
         };
         let of_ports = published(service, &failing_ports).filter(|_| service.halt().is_none());
         for problem in service.spec.routes.iter().filter_map(of_route).chain(of_ports) {
             let explains = |it: &&mut Problem| match &it.subject {
-                _ if it.severity < Severity::Critical => false,
+                _ if it.severity < Severity::Critical || problem.kind == ProblemKind::RequestsSlow => false,
                 Subject::Route { .. } => it.subject == problem.subject,
                 Subject::Job(_) | Subject::Proxy(Some(_)) => false,
                 _ => it.is_about(&service.key) || service.dependencies().any(|key| it.is_about(&key)),
@@ -151,17 +152,10 @@ fn stopped(service: &Service, route: &Route) -> Option<Problem> {
 }
 
 fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
-    // A quiet site has no requests that would show that a deploy has repaired it.
-    let is_superseded = |period: &ErrorPeriod| match service.rollout.phase {
-        RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. } => {
-            period.until < at + REPORT_DELAY && at + REPORT_DELAY < now
-        }
-        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => false,
-    };
     let periods = view.observed.route_errors.of(&service.key, now);
-    let periods = Vec::from_iter(
-        periods.filter(|(name, _, it)| it.is_problem && *name == route.name() && !is_superseded(it)),
-    );
+    let periods = Vec::from_iter(periods.filter(|(name, _, it)| {
+        it.is_problem && *name == route.name() && !is_superseded(service, it.until, now)
+    }));
     let (_, node, period) = periods.first()?;
     let nodes = periods.iter().filter_map(|(_, node, _)| Some(view.state.node_name((*node)?)));
     let place = node.map(|_| format!(" through {}", first_few(nodes, 5))).unwrap_or_default();
@@ -172,6 +166,44 @@ fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opt
         preceding(view, service, period.since).unwrap_or_default()
     );
     Some(Problem { since: Some(period.since), ..problem(service, route, ProblemKind::RequestsFail, reason) })
+}
+
+/// Returns the problem of a route with far more errors or slow responses than usual. `maxErrors` replaces the usual share
+/// of errors, and at 100% switches both off.
+fn unusual(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
+    let counts = |known: &ReportedRise| match known.rise.of {
+        _ if is_superseded(service, known.until, now) => false,
+        RiseOf::Errors => route.max_errors.is_none(),
+        RiseOf::SlowResponses => route.max_errors != Some(100),
+    };
+    let reported = view.observed.rises.of(&service.key, route.name(), now).filter(counts);
+    let ReportedRise { rise, since, .. } = reported.min_by_key(|known| (known.rise.of, known.since))?;
+    let (kind, severity, what) = match rise.of {
+        RiseOf::Errors => {
+            (ProblemKind::RequestsFail, Severity::Critical, "get a 5xx status or no answer".to_owned())
+        }
+        RiseOf::SlowResponses => {
+            (ProblemKind::RequestsSlow, Severity::Warning, format!("take {} or longer", Rise::SLOW))
+        }
+    };
+    let reason = format!(
+        "{}% of the requests to {} {what}, and usually {}%{}",
+        rise.percent,
+        service.key,
+        rise.usual_percent,
+        preceding(view, service, since).unwrap_or_default()
+    );
+    Some(Problem { since: Some(since), severity, ..problem(service, route, kind, reason) })
+}
+
+/// Whether a rollout has ended since the last bad request. A quiet site has no requests that would show the repair.
+fn is_superseded(service: &Service, last_request: Timestamp, now: Timestamp) -> bool {
+    match service.rollout.phase {
+        RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. } => {
+            last_request < at + REPORT_DELAY && at + REPORT_DELAY < now
+        }
+        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => false,
+    }
 }
 
 /// Continues a reason with the last deploy or failure in the namespace before a time.

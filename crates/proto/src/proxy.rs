@@ -15,6 +15,10 @@ use crate::{
     table, v1, values_from_wire, values_to_wire,
 };
 
+table::enums! {
+    RiseOf { Errors, SlowResponses }
+}
+
 table::conversions! {
     ProxySettings as v1::ProxySettings {
         listeners: required,
@@ -64,6 +68,13 @@ table::conversions! {
         route: same,
         failed_percent: ranged(0..=100),
         outliers as outliers_ipv4: each(ipv4),
+        rise: optional,
+    }
+
+    model::Rise as v1::Rise {
+        of: value(v1::RiseOf),
+        percent: ranged(0..=100),
+        usual_percent: ranged(0..=100),
     }
 
     model::TrialRequest as v1::TrialRequest {

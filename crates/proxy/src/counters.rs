@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr},
+    net::Ipv4Addr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -12,7 +12,10 @@ use std::{
 
 use model::{HostName, ProxyConfig, Responses, RevisionNumber, Route, RouteSample, ServiceKey};
 
-use crate::{LATENCY_BOUNDS_US, RouteTraffic};
+use crate::{
+    LATENCY_BOUNDS_US, RouteTraffic,
+    samples::{ClientVerdicts, Sampler},
+};
 
 /// The revision under which the proxy counts responses that concern no replica.
 pub(crate) const NO_REVISION: RevisionNumber = RevisionNumber(0);
@@ -54,49 +57,9 @@ impl Verdicts {
     }
 
     /// Returns the numbers of all verdicts and of the failures, and resets them.
-    fn take(&self) -> (u64, u64) {
+    pub fn take(&self) -> (u64, u64) {
         let both = self.0.swap(0, Relaxed);
         (both & u64::from(u32::MAX), both >> 32)
-    }
-}
-
-/// The results of one route since the last report, by a hash of the client's address. So a scanner counts as one
-/// client, and memory is constant.
-#[derive(Default)]
-pub(crate) struct ClientVerdicts([Verdicts; CLIENTS]);
-
-const CLIENTS: usize = 31;
-
-/// The number of reports for which the result of a client is remembered.
-const MEMORY: u8 = 30;
-
-/// The last share of failures of each client, and the number of reports for which it still counts.
-type Recent = [(u64, u8); CLIENTS];
-
-impl ClientVerdicts {
-    pub fn add(&self, client: IpAddr, verdict: Verdict) {
-        let number = match client {
-            IpAddr::V4(address) => address.to_bits() as usize,
-            // One client can have a whole /64.
-            IpAddr::V6(address) => (address.to_bits() >> 64) as usize,
-        };
-        self.0[number % self.0.len()].add(verdict);
-    }
-
-    /// Returns the mean share of failures in percent, unless there were no requests. While only one client has failures,
-    /// the mean includes recent visitors, because a small site has none in most seconds.
-    fn take(&self, recent: &mut Recent) -> Option<u8> {
-        for ((total, failed), (share, left)) in self.0.iter().map(Verdicts::take).zip(&mut *recent) {
-            (*share, *left) = (100 * failed)
-                .checked_div(total)
-                .map_or((*share, left.saturating_sub(1)), |new| (new, MEMORY));
-        }
-        recent.iter().find(|(_, left)| *left == MEMORY)?;
-        let is_lone = recent.iter().filter(|(share, left)| *share > 0 && *left > 0).count() == 1;
-        let shares =
-            recent.iter().filter(|(_, left)| *left == MEMORY || is_lone && *left > 0).map(|(share, _)| share);
-        let (sum, clients) = shares.fold((0_u64, 0), |(sum, clients), share| (sum + share, clients + 1));
-        sum.checked_div(clients).map(|mean| mean as u8)
     }
 }
 
@@ -104,7 +67,7 @@ impl ClientVerdicts {
 pub(crate) struct Counters {
     traffic: BTreeMap<(ServiceKey, HostName, String), BTreeMap<RevisionNumber, Arc<Traffic>>>,
     verdicts: BTreeMap<(ServiceKey, RevisionNumber), Arc<Verdicts>>,
-    clients: BTreeMap<(ServiceKey, String), (Arc<ClientVerdicts>, Recent)>,
+    clients: BTreeMap<(ServiceKey, String), (Arc<ClientVerdicts>, Sampler)>,
 }
 
 impl Counters {
@@ -128,9 +91,10 @@ impl Counters {
 
     pub fn take_samples(&mut self, outliers: &[(&ServiceKey, Ipv4Addr)]) -> Vec<RouteSample> {
         self.clients.retain(|_, (verdicts, _)| Arc::strong_count(verdicts) > 1);
-        let samples = self.clients.iter_mut().filter_map(|((service, route), (verdicts, recent))| {
+        let samples = self.clients.iter_mut().filter_map(|((service, route), (verdicts, sampler))| {
             Some(RouteSample {
-                failed_percent: verdicts.take(recent)?,
+                failed_percent: sampler.take(verdicts)?,
+                rise: sampler.rise(),
                 service: service.clone(),
                 route: route.clone(),
                 outliers: outliers
@@ -187,24 +151,5 @@ impl Counters {
             }));
         }
         all
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_with_many_failures_counts_as_one() {
-        let verdicts = ClientVerdicts::default();
-        (0..1_000).for_each(|_| verdicts.add([192, 0, 2, 1].into(), Verdict::Failed));
-        (2..5).for_each(|last| verdicts.add([192, 0, 2, last].into(), Verdict::Answered));
-        let recent = &mut Recent::default();
-        assert_eq!([verdicts.take(recent), verdicts.take(recent)], [Some(25), None]);
-        let mut fail = |last| {
-            verdicts.add([192, 0, 2, last].into(), Verdict::Failed);
-            verdicts.take(recent)
-        };
-        assert_eq!([fail(1), fail(2)], [Some(25), Some(100)]);
     }
 }

@@ -141,7 +141,8 @@ impl Exchange {
         // The line refers to the buffer of the connection, which a long response must not keep.
         self.line.take_if(|_| !self.has_failed && self.visitor.is_none());
         if let Some((entry, client)) = self.entry.as_ref().zip(self.witness) {
-            entry.clients.add(client, verdict);
+            let sent_at = self.attempt.as_ref().map_or(now, |(upload, start)| upload.progress_since(*start));
+            entry.clients.add(client, verdict, now - sent_at);
         }
     }
 

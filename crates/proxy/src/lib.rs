@@ -30,6 +30,7 @@ mod reference_client;
 mod replicas;
 mod report;
 mod request;
+mod samples;
 mod table;
 mod tls;
 mod tunnel;

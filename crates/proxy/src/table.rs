@@ -21,8 +21,9 @@ use rustls::sign::CertifiedKey;
 
 use crate::{
     core::{access::service_allows, forwarding::is_within, path::Prefix},
-    counters::{ClientVerdicts, Traffic, Verdicts},
+    counters::{Traffic, Verdicts},
     replicas::Replica,
+    samples::ClientVerdicts,
     users::Users,
 };
 

@@ -15,7 +15,7 @@ use model::{
     TunnelKey, UnreachableReason, Usage, VolumeInventory,
 };
 
-use crate::{ImageLocations, Refusals, ResponseCounts, RouteErrors, State, Trials};
+use crate::{ImageLocations, Refusals, ResponseCounts, Rises, RouteErrors, State, Trials};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
@@ -30,6 +30,7 @@ pub struct Observations {
     refusals: Refusals,
     responses: ResponseCounts,
     pub route_errors: RouteErrors,
+    pub rises: Rises,
     pub trials: Trials,
     /// The progress of the copies of volumes that each node makes.
     copies: OrdMap<NodeId, Arc<BTreeMap<CopyId, CopyProgress>>>,
@@ -152,6 +153,7 @@ impl Observations {
         self.outliers =
             self.outliers.iter().map(|(key, (ids, at))| (key.clone(), (ids.clone(), to(*at)))).collect();
         self.route_errors.translate(&to);
+        self.rises.translate(&to);
         self.responses.translate(&to);
         // They begin again, as under a new leader.
         self.trials = Trials::default();

@@ -64,7 +64,7 @@ impl RouteErrors {
     /// Adds the report of one proxy. Returns whether a problem has begun, changed or ended.
     pub fn record(&mut self, state: &State, now: Timestamp, node: NodeId, report: Vec<RouteSample>) -> bool {
         let mut has_changed = false;
-        for RouteSample { service, route, failed_percent, outliers: _ } in report {
+        for RouteSample { service, route, failed_percent, outliers: _, rise: _ } in report {
             let mut routes = state.service(&service).into_iter().flat_map(|it| &it.spec.routes);
             let Some(declared) = routes.find(|it| it.name() == route) else { continue };
             let limit = declared.max_errors.unwrap_or(DEFAULT_LIMIT);

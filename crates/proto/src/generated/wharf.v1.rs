@@ -4404,6 +4404,18 @@ pub struct RouteSample {
     /// The replicas of the service that the proxy avoids, because they fail while others work.
     #[prost(fixed32, repeated, tag = "4")]
     pub outliers_ipv4: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, optional, tag = "5")]
+    pub rise: ::core::option::Option<Rise>,
+}
+/// A share of the requests to a route that has been far above the usual one for about a minute or longer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rise {
+    #[prost(enumeration = "RiseOf", tag = "1")]
+    pub of: i32,
+    #[prost(uint32, tag = "2")]
+    pub percent: u32,
+    #[prost(uint32, tag = "3")]
+    pub usual_percent: u32,
 }
 /// A GET request that the agent sends to one of its replicas, so that a rollout can compare two revisions.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4427,6 +4439,35 @@ pub struct TrialAnswer {
     /// Absent if there was no HTTP response in time.
     #[prost(uint32, optional, tag = "2")]
     pub status: ::core::option::Option<u32>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RiseOf {
+    Unspecified = 0,
+    Errors = 1,
+    SlowResponses = 2,
+}
+impl RiseOf {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RISE_OF_UNSPECIFIED",
+            Self::Errors => "RISE_OF_ERRORS",
+            Self::SlowResponses => "RISE_OF_SLOW_RESPONSES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RISE_OF_UNSPECIFIED" => Some(Self::Unspecified),
+            "RISE_OF_ERRORS" => Some(Self::Errors),
+            "RISE_OF_SLOW_RESPONSES" => Some(Self::SlowResponses),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRoutesRequest {

@@ -267,6 +267,9 @@ pub(crate) fn proxy_report() -> impl Strategy<Value = ProxyReport> {
             route: "shop.test/api".to_owned(),
             failed_percent: (it.failed % 101) as u8,
             outliers: vec![(it.total as u32).into()],
+            rise: [model::RiseOf::Errors, model::RiseOf::SlowResponses]
+                .get(it.total as usize % 3)
+                .map(|of| model::Rise { of: *of, percent: (it.total % 101) as u8, usual_percent: 1 }),
         };
         ProxyReport { draining, routes: responses.iter().map(sample).collect(), responses }
     })
