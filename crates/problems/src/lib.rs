@@ -13,6 +13,7 @@
 pub mod access;
 mod backups;
 mod hosts;
+mod releases;
 mod replicas;
 mod requests;
 pub mod routes;

@@ -12,7 +12,7 @@ use model::{
     Timestamp, waiting::roughly,
 };
 
-use super::{critical_if, hosts::LostNodes, workloads::Workload};
+use super::{critical_if, hosts::LostNodes, releases, workloads::Workload};
 
 /// A container that ran for this long before its exit is in no loop.
 const LONG_RUN: Millis = Millis::from_secs(600);
@@ -87,7 +87,11 @@ impl Workload<'_> {
             more => format!("; {more} more replicas fail"),
         };
         let node = replica.node.map(|node| self.view.state.node_name(node)).unwrap_or_default();
-        let reason = format!("{}.{} on {node} {}{more}", service.key.name, replica.slot, worst.words);
+        let deploy = match worst.kind {
+            ProblemKind::CrashLoop | ProblemKind::OutOfMemory => self.after_deploy(replica.revision),
+            _ => String::new(),
+        };
+        let reason = format!("{}.{} on {node} {}{more}{deploy}", service.key.name, replica.slot, worst.words);
         let is_out =
             |replica: &Replica| troubles.iter().any(|(it, trouble)| it.id == replica.id && trouble.is_out);
         let severity =
@@ -100,6 +104,10 @@ impl Workload<'_> {
             problem.command = format!("wharf logs {} --replica {}", service.key, replica.id);
         }
         Some(problem)
+    }
+
+    fn after_deploy(&self, revision: model::RevisionNumber) -> String {
+        releases::after_deploy(self.view, self.service, revision, self.now).unwrap_or_default()
     }
 
     /// Returns the problem of a slot that stays empty, because its script was removed without having succeeded.
@@ -122,8 +130,8 @@ impl Workload<'_> {
         else {
             return None;
         };
-        let problem =
-            self.problem(ProblemKind::CrashLoop, self.severity(), format!("{reason}, and was replaced"));
+        let reason = format!("{reason}, and was replaced{}", self.after_deploy(self.service.revision));
+        let problem = self.problem(ProblemKind::CrashLoop, self.severity(), reason);
         let logs = Some(ProblemLogs { replica: Some(*replica), ..ProblemLogs::default() });
         let command = format!("wharf logs {} --replica {replica}", self.service.key);
         (failure.at > at && !self.service.spec.is_job()).then_some(Problem { logs, command, ..problem })

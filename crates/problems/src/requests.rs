@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Release, Rise,
-    RiseOf, RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
+    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Rise, RiseOf,
+    RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ReportedRise;
 
-use crate::{access::closed_login, hosts::is_out, routes::closed_port, symptoms};
+use crate::{access::closed_login, hosts::is_out, releases, routes::closed_port, symptoms};
 
 /// The time before the errors in which a deploy or a failure is named as their possible cause.
 const LEAD: Millis = Millis::from_secs(900);
@@ -226,16 +226,12 @@ fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String>
 
 fn possible_cause(service: &Service, event: &EventKind) -> Option<String> {
     let key = &service.key;
-    let release = service.last_release.as_ref().filter(|it| it.to == service.revision && it.from.is_some());
-    Some(match (event, release) {
-        (EventKind::RolloutStarted { to, .. }, Some(Release { number, .. })) if *to == service.revision => {
-            let undo = format!("wharf rollout undo {key} --release={number}");
-            format!("the deploy of revision {to} of {key}, which `{undo}` takes back")
-        }
-        (EventKind::ContainerExited { stop: None, exit, .. }, _) if !exit.cause.is_success() => {
+    Some(match event {
+        EventKind::RolloutStarted { .. } => releases::deploy(service, event)?,
+        EventKind::ContainerExited { stop: None, exit, .. } if !exit.cause.is_success() => {
             format!("a container of {key} ended ({})", exit.cause)
         }
-        (EventKind::Applied { .. }, _) if !service.spec.is_job() => format!("a change of {key}"),
+        EventKind::Applied { .. } if !service.spec.is_job() => format!("a change of {key}"),
         _ => return None,
     })
 }
