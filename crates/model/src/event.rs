@@ -148,7 +148,7 @@ pub enum EventKind {
         /// The reason, or for the end, the duration.
         detail: String,
     },
-    /// The leader has restarted a replica that stayed unhealthy.
+    /// The leader has restarted or replaced a replica that stayed unhealthy.
     Repaired {
         slot: Slot,
         reason: String,

@@ -297,9 +297,16 @@ impl<'a> Draft<'a> {
     }
 
     /// Restarts the replica of a slot in place.
-    pub(crate) fn repair(&mut self, slot: Slot, reason: String) {
+    pub(crate) fn restart_unhealthy(&mut self, slot: Slot, reason: String) {
         self.steps.push(Step::Repair { slot, reason });
         self.instruct(Instruction { slot: Some(slot), ..Instruction::of(model::Operation::Restart) });
+    }
+
+    /// Stops a replica, so that the next plan fills its slot.
+    pub(crate) fn replace_unhealthy(&mut self, replica: &SlotReplica<'_>, cause: String) {
+        let reason = format!("a new replica follows, because a restart did not help: {cause}");
+        self.steps.push(Step::Repair { slot: replica.slot, reason });
+        self.stop(replica, StopReason::Failed { reason: cause });
     }
 
     /// Creates a replica, unless the script of the slot has run.

@@ -27,7 +27,7 @@
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
 //! fails those that crash soon after they have become available.
 //! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
-//! `unhealthy` restarts replicas that hang.
+//! `unhealthy` repairs replicas that hang.
 
 mod clearing;
 mod counts;
@@ -136,6 +136,6 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
         waiting_on: vec![WaitingOn::Stage { state: doubt.reason }],
         wake_at: Some(doubt.until),
     });
-    let repair = Outlook { waiting_on: Vec::new(), wake_at: unhealthy::restart(draft) };
+    let repair = Outlook { waiting_on: Vec::new(), wake_at: unhealthy::repair(draft) };
     doubt.or_else(|| watch::outlook(draft)).unwrap_or_default().and(repair).and(Outlook::of(draft))
 }

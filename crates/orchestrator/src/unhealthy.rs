@@ -1,13 +1,16 @@
-//! Restarts replicas that were healthy and keep failing their health check. Start at [`restart`].
+//! Repairs replicas that were healthy and keep failing their health check. Start at [`repair`].
 //!
-//! The restart happens in place, so the replica keeps its files. Only unready replicas are restarted, one at a time. The
-//! events of earlier restarts determine the backoff, so a new leader continues it.
+//! A replica is first restarted in place, so that it keeps its files. If it does not become ready then, it is replaced, as
+//! in Swarm. A replacement that never becomes ready is left alone, so repairs that do not help end.
+//!
+//! Only unready replicas are repaired, one at a time. The events of earlier repairs determine the backoff, so a new leader
+//! continues it.
 
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Phase, ReplicaTemplate,
-    RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
+    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Observed, Phase,
+    ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
 };
 
 use crate::{draft::Draft, halts, slot_replica::SlotReplica};
@@ -18,11 +21,11 @@ const GRACE: Millis = Millis::from_secs(15);
 const FIRST_BACKOFF: Millis = Millis::from_secs(60);
 const MEMORY: Millis = Millis::from_secs(6 * 3_600);
 /// A loss of readiness that is reported so soon after a start was the end of the previous process.
-const REPORT_DELAY: Millis = Millis::from_secs(1);
+pub(crate) const REPORT_DELAY: Millis = Millis::from_secs(1);
 const MAX_REASON_BYTES: usize = 300;
 
-/// Restarts the replica that is due, or returns the time at which to look again.
-pub(crate) fn restart(draft: &mut Draft<'_>) -> Option<Timestamp> {
+/// Repairs the replica that is due, or returns the time at which to look again.
+pub(crate) fn repair(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let is_at_rest = draft.rollout.phase.is_over()
         && !draft.has_steps()
         && draft.spent.is_empty()
@@ -32,29 +35,40 @@ pub(crate) fn restart(draft: &mut Draft<'_>) -> Option<Timestamp> {
         return None;
     }
     let candidates = draft.replicas().filter_map(|replica| Hung::of(draft, replica));
-    let hung = candidates.min_by_key(|hung| hung.due)?;
+    let (due, hung) = candidates
+        .filter_map(|hung| Some((hung.due.max(turn(draft, &hung)?), hung)))
+        .min_by_key(|(due, _)| *due)?;
     // Indirect dependencies do not trigger a plan when they change.
     let Some(undisturbed_since) = dependencies_work_since(draft) else { return Some(draft.now + GRACE) };
-    let due = hung.due.max(undisturbed_since + hung.next_check).max(turn(draft, &hung)?);
+    let due = due.max(undisturbed_since + hung.next_check);
     if draft.now < due {
         return Some(due);
     }
-    draft.repair(hung.slot, hung.reason);
+    match hung.remedy {
+        Remedy::Restart => draft.restart_unhealthy(hung.replica.slot, hung.reason),
+        Remedy::Replace => draft.replace_unhealthy(&hung.replica, hung.reason),
+    }
     None
 }
 
-/// A replica that may be restarted.
-struct Hung {
-    slot: Slot,
+/// A replica that may be repaired.
+struct Hung<'a> {
+    replica: SlotReplica<'a>,
+    remedy: Remedy,
     reason: String,
-    /// The time of the restart, apart from other replicas and services.
+    /// The time of the repair, apart from other replicas and services.
     due: Timestamp,
     /// The time within which its check would show a recovery.
     next_check: Millis,
 }
 
-impl Hung {
-    fn of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Hung> {
+enum Remedy {
+    Restart,
+    Replace,
+}
+
+impl<'a> Hung<'a> {
+    fn of(draft: &Draft<'_>, replica: &SlotReplica<'a>) -> Option<Hung<'a>> {
         let seen =
             replica.observed.filter(|seen| seen.phase == Phase::Running && seen.ready_since.is_none())?;
         let node = draft.observations.node(replica.node?)?;
@@ -66,30 +80,47 @@ impl Hung {
             return None;
         }
         let template = &draft.state.revision(&draft.service.key, replica.revision)?.template;
-        let (started, probe) = seen.containers.iter().find_map(|container| {
+        let (started, probe, checks) = seen.containers.iter().find_map(|container| {
             let ContainerState::Running { since, ready: false, .. } = container.state else { return None };
             let spec = template.containers().find(|spec| spec.name == container.name)?;
             let probe = spec.health.readiness.as_ref().or(container.image_probe.as_ref())?;
-            is_allowed(draft.service, template, container).then_some((since, probe))
+            let checks = draft.service.spec.unhealthy_after(spec, container)?;
+            is_allowed(draft.service, template, container).then_some((since, probe, checks))
         })?;
-        let restarts = earlier_restarts(draft, replica.slot);
-        let unhealthy_since = match draft
-            .observations
-            .lost_readiness_at(replica.id)
-            .filter(|at| *at > started + REPORT_DELAY)
-        {
-            Some(at) => at,
-            // This leader has not seen the process ready, so it may still be starting.
-            None => started + draft.service.spec.update.healthy_deadline,
-        };
+        let repairs = earlier_repairs(draft, replica.slot);
         let backoff =
-            restarts.first().map(|last| *last + Millis(FIRST_BACKOFF.0 << (restarts.len() - 1).min(8)));
+            repairs.first().map(|last| *last + Millis(FIRST_BACKOFF.0 << (repairs.len() - 1).min(8)));
+        let after_backoff = |since: Timestamp| (since + GRACE).max(backoff.unwrap_or_default());
+        let deadline = draft.service.spec.update.healthy_deadline;
+        let was_restarted =
+            repairs.first().is_some_and(|last| replica.created_at < *last && started < *last + deadline);
+        let unhealthy_since =
+            draft.observations.lost_readiness_at(replica.id).filter(|at| *at > started + REPORT_DELAY);
+        let (remedy, due) = match unhealthy_since {
+            Some(since) => (Remedy::Restart, after_backoff(since)),
+            // The replacement of a script would not start.
+            None if was_restarted && template.restart.when == RestartWhen::Once => return None,
+            // A program with data may be recovering it.
+            None if was_restarted && template.mounts().any(Mount::keeps_writes) => {
+                (Remedy::Replace, started + deadline)
+            }
+            None if was_restarted => (Remedy::Replace, started + checks.max(GRACE) + first_start(seen)),
+            // This leader has not seen the process ready, so it may still be starting.
+            None => (Remedy::Restart, after_backoff(started + deadline)),
+        };
         let next_check = Millis(probe.interval.0 + probe.timeout.0 + GRACE.0);
         let mut reason = seen.message.clone().unwrap_or_else(|| "its health check fails".to_owned());
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
-        let due = (unhealthy_since + GRACE).max(node.since + next_check).max(backoff.unwrap_or_default());
-        Some(Hung { slot: replica.slot, reason, due, next_check })
+        Some(Hung { replica: *replica, remedy, reason, due: due.max(node.since + next_check), next_check })
     }
+}
+
+/// Returns the time that a replica has needed to become ready for the first time.
+fn first_start(seen: &Observed) -> Millis {
+    seen.timeline
+        .ready
+        .zip(seen.timeline.started)
+        .map_or(Millis::ZERO, |(ready, started)| ready.since(started))
 }
 
 fn is_allowed(service: &Service, template: &ReplicaTemplate, container: &ContainerObserved) -> bool {
@@ -104,8 +135,8 @@ fn is_allowed(service: &Service, template: &ReplicaTemplate, container: &Contain
     }
 }
 
-/// Returns the times of the recent restarts of a slot, newest first.
-fn earlier_restarts(draft: &Draft<'_>, slot: Slot) -> Vec<Timestamp> {
+/// Returns the times of the recent repairs of a slot, newest first.
+fn earlier_repairs(draft: &Draft<'_>, slot: Slot) -> Vec<Timestamp> {
     let repairs = draft.state.all_events().rev().filter(|event| {
         matches!(event.kind, EventKind::Repaired { slot: repaired, .. } if repaired == slot)
             && event.service.as_ref() == Some(&draft.service.key)
@@ -115,7 +146,7 @@ fn earlier_restarts(draft: &Draft<'_>, slot: Slot) -> Vec<Timestamp> {
 }
 
 /// Returns the time at which the last instruction has had its effect. `None` while nodes still carry it out.
-fn turn(draft: &Draft<'_>, hung: &Hung) -> Option<Timestamp> {
+fn turn(draft: &Draft<'_>, hung: &Hung<'_>) -> Option<Timestamp> {
     let last = draft.service.instruction;
     let mut reachable = draft.replicas().filter(|replica| replica.is_kept() && !replica.is_node_silent);
     if reachable.any(|replica| replica.observed.is_some_and(|seen| seen.instruction.number < last.number)) {
@@ -124,7 +155,9 @@ fn turn(draft: &Draft<'_>, hung: &Hung) -> Option<Timestamp> {
     // The number is the time of the instruction, which is in the future after the clock was set back.
     let given_at = Some(Timestamp(last.number)).filter(|at| *at <= draft.now).unwrap_or_default();
     let wait = match last.slot {
-        Some(slot) if slot == hung.slot || draft.slot(slot).iter().any(SlotReplica::is_ready) => Millis::ZERO,
+        Some(slot) if slot == hung.replica.slot || draft.slot(slot).iter().any(SlotReplica::is_ready) => {
+            Millis::ZERO
+        }
         Some(_) => draft.service.spec.update.healthy_deadline,
         None => hung.next_check,
     };
