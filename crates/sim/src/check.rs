@@ -18,6 +18,7 @@
 //! - [`stages`]: canary and blue-green rollouts keep their shares, pauses and baselines, and fail only bad releases.
 //! - [`global`]: exactly the eligible nodes end with a replica of a global service.
 //! - [`problems`]: a lasting outage has a problem, and a healthy cluster has none.
+//! - [`repairs`]: no repair takes a working replica, or repeats without end.
 //! - [`convergence`]: after the last fault, the cluster converges to the desired state in bounded time.
 //!
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
@@ -36,6 +37,7 @@ mod manifests;
 pub(crate) mod migrations;
 pub(crate) mod node_loss;
 mod problems;
+pub(crate) mod repairs;
 pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod scripts;

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use model::{Bytes, MilliCpu, Millis, ServiceKey, Timestamp};
 
-use crate::{clocks::HostClock, random::Random, trace::BEGINNING, volumes::Pass};
+use crate::{behaviour::Behaviour, clocks::HostClock, random::Random, trace::BEGINNING, volumes::Pass};
 use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, moment};
 
 pub(crate) use access::admin_client;
@@ -326,7 +326,7 @@ impl Plan {
         if self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear)) {
             return;
         }
-        let mut draft = ServiceDraft::draw(5, &crate::behaviour::Behaviour::SOUND, random);
+        let mut draft = ServiceDraft::draw(5, &Behaviour::SOUND, random);
         draft.spec.replicas = 2;
         draft.spec.depends_on.clear();
         draft.spec.depends_on_start.clear();
@@ -336,6 +336,25 @@ impl Plan {
         self.faults
             .push((self.calm_at + Millis(8_000), Fault::AgentOutage { node: 0, lasts: Millis(60_000) }));
         self.calm_at = self.calm_at + Millis(9_000);
+    }
+
+    /// Adds replicas that hang without a liveness probe, and the time for their repairs. A watched update follows.
+    fn add_hanging_service(&mut self, random: &mut Random) {
+        if self.gentle || self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear)) {
+            return;
+        }
+        let mut draft = ServiceDraft::draw(6, &Behaviour::SOUND, random);
+        draft.behave(Behaviour::Hanging);
+        let spec = &mut draft.spec;
+        (spec.replicas, spec.repairs.restart) = (2, model::RestartUnhealthy::Always);
+        (spec.template.main.health.liveness, spec.update.watch) = (None, Millis(8_000));
+        spec.depends_on.clear();
+        spec.depends_on_start.clear();
+        draft.resolve_contradictions();
+        self.requests.push((self.calm_at, UserRequest::Apply(vec![(key(6), draft.clone())])));
+        draft.behave(random.pick(&[Behaviour::Healthy, Behaviour::Flaky, Behaviour::Greedy]));
+        self.requests.push((self.calm_at + Millis(80_000), UserRequest::Apply(vec![(key(6), draft)])));
+        self.calm_at = self.calm_at + Millis(90_000);
     }
 
     /// Adds the parts that only some plans have, and sorts requests and faults by time.
@@ -361,6 +380,7 @@ impl Plan {
             (6, Plan::add_administration),
             (8, Plan::add_script),
             (20, Plan::add_agent_outage),
+            (15, Plan::add_hanging_service),
         ];
         for (one_in, add) in parts {
             let mut random = random.fork();

@@ -166,7 +166,7 @@ impl World {
             self.cx.violate("containers start only once, alone and with enough resources", detail);
         }
         let (now, calm) = (self.cx.now, self.cx.calm);
-        let lifecycle = match id.container.as_str() {
+        let mut lifecycle = match id.container.as_str() {
             "main" => match Task::of(&assignment.template.main) {
                 Some(task) => task.lifecycle(now, &mut self.cx.random),
                 None => {
@@ -176,6 +176,14 @@ impl World {
             "fetch" => Lifecycle::draw_init(calm, now, &mut self.cx.random),
             _ => Lifecycle::draw(Behaviour::Healthy, calm, now, &mut self.cx.random),
         };
+        // In the first slot, the cause of a hang is in the files that a restart keeps.
+        if assignment.keeps_files
+            && assignment.slot.get() == 1
+            && id.attempt > 1
+            && assignment.template.main.health.liveness.is_none()
+        {
+            lifecycle.hangs_from = lifecycle.hangs_from.map(|_| now);
+        }
         let by_itself = id.container.as_str() == "main";
         if let Some((at, cause)) = lifecycle.ends.clone() {
             self.cx.at(at, SimEvent::ProcessEnds { node, id: id.clone(), cause, by_itself });

@@ -33,6 +33,11 @@ impl World {
                 if self.plan.gentle {
                     self.check_availability(decider, &before, service, steps);
                 }
+                for step in steps {
+                    if let Step::Repair { slot, .. } = step {
+                        self.check_repair(at.term, &before, service, *slot);
+                    }
+                }
             } else {
                 self.cx.log(format_args!("server {server}: writes at {index}: {}", kind(&command)));
             }
