@@ -52,6 +52,10 @@ impl Chosen {
         &self.service
     }
 
+    pub(super) fn is_whole_service(&self) -> bool {
+        self.only.is_none()
+    }
+
     /// The replica that is selected by its id.
     pub(super) fn replica_id(&self) -> Option<ReplicaId> {
         match self.only {

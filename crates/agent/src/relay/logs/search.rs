@@ -25,6 +25,11 @@ impl LineFilter {
         let Some(search) = &self.search else { return entries };
         let mut found = Vec::new();
         for mut line in entries {
+            // The missing lines may have matched.
+            if line.is_gap() {
+                found.push(line);
+                continue;
+            }
             if let Some(at) = self.begun.iter().position(|begun| begun.stream == line.stream) {
                 let mut text = self.begun.swap_remove(at).text;
                 text.append(&mut line.text);

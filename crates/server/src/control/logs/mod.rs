@@ -10,6 +10,7 @@
 //! selects nodes.
 
 mod access;
+mod expired;
 mod follow;
 mod reader;
 mod run;

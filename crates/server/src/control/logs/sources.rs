@@ -8,7 +8,7 @@ use model::{EventKind, NodeId, ReplicaId, ServiceKey, Timestamp};
 use proto::v1::{self, open, relay_frame::Frame};
 use tonic::Status;
 
-use super::{reader::Reader, selection::Selection, silent};
+use super::{expired, reader::Reader, selection::Selection, silent};
 use crate::{
     agents::relay::Relays,
     control::chosen::{Chosen, Unobserved, has_started},
@@ -51,7 +51,11 @@ pub(super) async fn find(selection: &Selection, reader: &Reader, view: &View) ->
     if !previous && selection.revision.is_none() && !chosen.iter().any(|chosen| is_removed(chosen, view)) {
         selection.check(view)?;
         return Ok(match request.with_removed {
-            true => all(&chosen, selection, view, &removed_in_period(selection, reader, view).await),
+            true => {
+                let found = all(&chosen, selection, view, &removed_in_period(selection, reader, view).await);
+                expired::report(reader, &chosen, &found, view);
+                found
+            }
             false => running(&chosen, selection, view),
         });
     }
