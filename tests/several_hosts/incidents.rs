@@ -35,17 +35,14 @@ fn deploy<'a>(hosts: &'a Hosts, more: &str) -> Project<'a> {
 }
 
 #[test]
-fn unhealthy_replicas_are_restarted_with_their_files() {
+fn unhealthy_replicas_are_restarted_and_replaced_if_that_does_not_help() {
     let hosts = Hosts::start(1);
-    let shop =
-        deploy(&hosts, "scale: 2\n    healthcheck: {test: '! test -e /fail', interval: 1s, timeout: 5s}");
-    shop.ok("for slot in 1 2; do wharf exec web.$slot -- busybox touch /fail /kept; done");
-    for slot in 1..=2 {
+    let check = "{test: '! test -e /fail -o -e /stuck', interval: 1s, timeout: 5s}";
+    let shop = deploy(&hosts, &format!("scale: 2\n    healthcheck: {check}"));
+    shop.ok("wharf exec web.1 -- busybox touch /fail /kept; wharf exec web.2 -- busybox touch /stuck");
+    for (slot, files) in [(1, "-e /kept -a ! -e /fail"), (2, "! -e /stuck")] {
         shop.wait_for("wharf events --timeline --since 1h", &format!("slot {slot}: restarted by wharf"));
-        shop.wait_for(
-            &format!("wharf exec web.{slot} -- busybox test -e /kept -a ! -e /fail && echo repaired"),
-            "repaired",
-        );
+        shop.wait_for(&format!("wharf exec web.{slot} -- busybox test {files} && echo repaired"), "repaired");
     }
     shop.wait_for(VISITS, "[200]");
     hosts.end();
@@ -118,8 +115,26 @@ fn a_search_in_logs_includes_replaced_replicas_and_names_silent_nodes() {
     assert_eq!(lines("--search one"), "old one new one\n");
     assert_eq!(lines("--since 1h"), "old one old two new one new two\n");
     assert_eq!(lines("--until $(cat /srv/between) --tail 1"), "old two\n");
+    shop.ok("rm -r $(dirname $(grep -rl 'old one' /var/lib/wharf/agent --include=main.log))");
+    shop.says("wharf logs shop/web --since 1h --search one", 0, &["has logs of revision 1", "new one"]);
     hosts.host(2).stop("agent");
     shop.wait_for("wharf logs shop/web --search one", "no answer from node host-2");
     hosts.host(2).start("agent");
+    hosts.end();
+}
+
+#[test]
+fn an_update_fails_if_it_crashes_after_seconds_or_answers_only_with_errors() {
+    let hosts = Hosts::start(1);
+    let shop = deploy(
+        &hosts,
+        "environment: [DB]
+  worker: {<<: *idle, command: sh -c 'sleep ${RUN:-9999}; exit 1'}",
+    );
+    shop.says("RUN=4 wharf up -d", 3, &["exited 1 twice without staying ready for 10s", "rolled back"]);
+    shop.ok("sed -i 's|port: 8000|&, path: /cgi-bin/page|' compose.yaml; wharf up -d");
+    let reason = "GET shop.test/cgi-bin/page gets status 500 from revision 2, but got 200 from revision 1";
+    shop.says("DB=http://127.0.0.1:1/ wharf up -d", 3, &[reason]);
+    shop.wait_for(VISITS, "[200]");
     hosts.end();
 }
