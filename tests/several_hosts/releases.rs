@@ -38,7 +38,7 @@ fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
     let tested = shop.ok("V=3 wharf up -d 2>&1");
-    assert!(!tested.contains("no request has tested"), "{tested}");
+    assert!(!tested.contains("no visitor has tested"), "{tested}");
     // These answers outweigh the errors of the bad releases.
     shop.wait_for("grep v3 ../answers | sed -n 12p", "v3");
     shop.ok("wharf exec web -- sh -c 'echo 500 >/status'");
@@ -58,9 +58,9 @@ fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     shop.write(SITE);
-    shop.says("V=1 wharf up -d web; V=2 wharf up -d web", 0, &["no request has tested revision 2"]);
+    shop.says("V=1 wharf up -d web; V=2 wharf up -d web", 0, &["no visitor has tested revision 2"]);
     let scaled = shop.ok("exec 2>&1; wharf scale web 2 --wait; V=2 wharf up -d web");
-    assert!(!scaled.contains("no request has tested"), "{scaled}");
+    assert!(!scaled.contains("no visitor has tested"), "{scaled}");
     shop.says("V=2 BOOT='0;exit 1' wharf up -d web", 3, &[]);
     let warning = ["revision 3 had already been rolled back", "wharf rollout undo shop/web --to 2"];
     shop.says(&format!("wharf rollout undo web --wait; {PAGE}"), 0, &[warning[0], warning[1], "v1\n200"]);
@@ -79,7 +79,7 @@ fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_
     {
         shop.write(&SITE.replace("20s", &format!("20s, {stages}")));
         shop.says(&format!("V={version} wharf up -d web"), 10, &[]);
-        shop.says("wharf rollout promote web --wait", 0, &["no request has tested revision"]);
+        shop.says("wharf rollout promote web --wait", 0, &["no visitor has tested revision"]);
     }
     hosts.end();
 }

@@ -78,7 +78,7 @@ fn untested(found: &ServiceView) -> Option<String> {
     let is_untested =
         found.lacks_responses && found.wanted > 0 && spec.template.main.health.readiness.is_none();
     (is_update && is_untested)
-        .then(|| format!("{key}: no request has tested revision {revision}, and it declares no health check"))
+        .then(|| format!("{key}: no visitor has tested revision {revision}, and it declares no health check"))
 }
 
 /// Prints the critical problems of services, so that a deploy without changes does not look like a repair. The deploy is

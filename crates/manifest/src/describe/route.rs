@@ -119,7 +119,7 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
         )
         .optional(
             "maxErrors",
-            "The share of failed requests above which the route is a problem. By default `50%`; `100%` reports none.",
+            "The share of failed requests above which the route is a problem. By default that follows its usual share; `100%` reports none.",
             SHARE,
             lens!(max_errors),
         )
