@@ -70,7 +70,7 @@ pub fn judge(
     response: &Response<Bytes>,
     stated: Option<Duration>,
 ) -> Result<String, Failure> {
-    let (status, body) = (response.status(), quotable(receiver, response.body()));
+    let (status, body) = (status(receiver, response), quotable(receiver, response.body()));
     if status.is_success() {
         return Ok(body.map_or_else(|| status.to_string(), |body| format!("{status}: {body}")));
     }
@@ -89,6 +89,16 @@ pub fn judge(
         _ => (Cause::Refused, "; check its address and credentials, and declare it again"),
     };
     Err(Failure { reason: format!("it answered {status}{advice}"), body, cause })
+}
+
+/// The connectors of Teams answer 200, and state an error in the body. Source: Microsoft's "Rate limiting for connectors".
+fn status(receiver: &Receiver, response: &Response<Bytes>) -> StatusCode {
+    let wrapped = || {
+        let (_, rest) = str::from_utf8(response.body()).ok()?.split_once("endpoint returned HTTP error ")?;
+        rest.get(..3)?.parse().ok()
+    };
+    let is_connector = receiver.format == ReceiverFormat::Teams && response.status().is_success();
+    is_connector.then(wrapped).flatten().unwrap_or(response.status())
 }
 
 /// Returns the body of a response, unless it repeats any word of the address or of a secret, as error pages often do.
@@ -145,6 +155,14 @@ mod tests {
             let failure = answer(&receiver(ReceiverFormat::Slack), status, pause, "").err();
             assert_eq!(failure.map(|failure| failure.cause), expected, "{status} {pause}");
         }
+    }
+
+    #[test]
+    fn an_error_in_a_successful_answer_of_teams_is_a_failure() {
+        let cause = |body| answer(&receiver(ReceiverFormat::Teams), 200, "", body).err().map(|it| it.cause);
+        assert_eq!(cause("1"), None);
+        assert_eq!(cause("Microsoft Teams endpoint returned HTTP error 429"), Some(Cause::Unavailable(None)));
+        assert_eq!(cause("Microsoft Teams endpoint returned HTTP error 413 with"), Some(Cause::Rejected));
     }
 
     #[test]

@@ -224,7 +224,15 @@ fn teams(receiver: &Receiver, message: &Notification, now: Timestamp) -> Value {
         "type": "message",
         "attachments": [{
             "contentType": "application/vnd.microsoft.card.adaptive",
-            "content": { "type": "AdaptiveCard", "version": "1.2", "body": body, "actions": Vec::from_iter(link) },
+            // The trigger of a workflow can refuse an attachment without this field.
+            "contentUrl": null,
+            "content": {
+                "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+                "type": "AdaptiveCard",
+                "version": "1.2",
+                "body": body,
+                "actions": Vec::from_iter(link),
+            },
         }],
     })
 }

@@ -166,6 +166,7 @@ fn teams_gets_a_card_of_limited_size_without_markdown() {
         card["body"][2]["inlines"][0],
         json!({"type": "TextRun", "text": "[a](https://b.test)", "weight": "default"})
     );
+    assert_eq!(body["attachments"][0].get("contentUrl"), Some(&Value::Null));
     assert_eq!(card["actions"][0]["url"], "https://wharf.test/");
     assert!(body.to_string().len() < 28_000);
 }
