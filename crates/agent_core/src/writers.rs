@@ -9,8 +9,10 @@
 //! its containers have ended. So no other replica writes between an init container and the main container, or between
 //! two attempts. Both facts are in the ledger, and survive a restart of the agent. A replica that waits to enter the
 //! phase holds nothing, which rules out a deadlock, and has not started, so its `healthyDeadline` does not run.
+//!
+//! The first start creates an anonymous volume, so it also waits for the predecessors that may hand their files over.
 
-use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse};
+use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse, volume_names::is_anonymous};
 
 use crate::{
     Core,
@@ -24,18 +26,14 @@ impl Core {
         let replica = self.replicas.get(&id).filter(|replica| replica.wants_to_write())?;
         // Older agents let several replicas enter the phase. These wait only for each other's containers.
         let has_entered = replica.record.phase == Phase::Running;
-        let holds_volumes = |other: &&Replica| {
+        let holds_volumes = |other: &Replica| {
             let is_between_containers = other.record.phase == Phase::Running && !has_entered;
-            let hands_over =
-                other.record.phase != Phase::Removed && other.record.assignment.heirs().next().is_some();
-            hands_over
-                || is_between_containers
-                || other.has_processes()
-                || self.orphans.has_containers(other.id())
+            is_between_containers || other.has_processes() || self.orphans.has_containers(other.id())
         };
-        let mut others = self.replicas.values().filter(|other| other.id() != id).filter(holds_volumes);
+        let mut others = self.replicas.values().filter(|other| other.id() != id);
         let known = others.find_map(|other| {
-            let volume = contested_volume(replica, &other.record.assignment)?;
+            let contested = holds_volumes(other).then(|| contested_volume(replica, &other.record.assignment));
+            let volume = contested.flatten().or_else(|| inherited_volume(replica, other))?;
             Some(OtherWriter::Replica { id: other.id(), volume })
         });
         let unknown = || self.orphans.running().find(|orphan| !self.replicas.contains_key(orphan));
@@ -78,4 +76,17 @@ fn contested_volume(replica: &Replica, other: &Assignment) -> Option<Name> {
         })
     };
     one.copies().find(is_contested).map(|(own, _)| own.key.name)
+}
+
+/// Returns a volume that another replica may still fill with its files. That replica need not know its heirs yet: they
+/// come with its stop, which the control plane delays until the other nodes have drained it.
+fn inherited_volume(replica: &Replica, other: &Replica) -> Option<Name> {
+    let (new, old) = (&replica.record.assignment, &other.record.assignment);
+    let is_predecessor = replica.record.phase < Phase::Running
+        && (&old.service, old.slot, old.attempt) == (&new.service, new.slot, None)
+        && new.attempt.is_none()
+        && old.desired != Desired::Prepared
+        && other.record.phase != Phase::Removed;
+    let mut own = is_predecessor.then(|| new.template.own_volumes())?;
+    own.find(|name| is_anonymous(name) && !old.template.mounts_volume(name)).cloned()
 }

@@ -17,6 +17,8 @@ pub(super) struct Templates(
     Vec<String>,
     /// The timing of the main container, and whether it initializes.
     BTreeMap<String, (CheckTiming, bool)>,
+    /// The heir of a stopped replica.
+    BTreeMap<String, (Name, CopyId)>,
 );
 
 impl Templates {
@@ -30,6 +32,9 @@ impl Templates {
                 self.0.insert(name.to_string(), template(options));
             }
             ("keeps-files", [name]) => self.3.push(name.to_string()),
+            ("heir", [template, volume, copy]) => {
+                self.5.insert(template.to_string(), (name(volume), CopyId(copy.parse().unwrap())));
+            }
             ("timing", [name, options @ ..]) => {
                 let span = |key| {
                     options.iter().find_map(|option| Some(Millis(option.strip_prefix(key)?.parse().ok()?)))
@@ -64,21 +69,23 @@ impl Templates {
         }
     }
 
-    /// Each replica has its own copies of the volumes. Those with the same tens digit share one.
+    /// Each replica has its own copies of the volumes. Those with the same tens digit share one. The template
+    /// `db.old` belongs to the service `db`.
     pub(super) fn assignment(&self, template: &str, number: u64, slot: u64, desired: Desired) -> Assignment {
         let mounted = self.0[template].main.mounts.iter().filter_map(|mount| match mount {
             Mount::Volume { name, shared: true, .. } => Some((name.clone(), CopyId(number / 10))),
             Mount::Volume { name, .. } => Some((name.clone(), CopyId(number))),
             _ => None,
         });
+        let heir = self.5.get(template).filter(|_| desired == Desired::Stopped).cloned();
         Assignment {
             replica: ReplicaId(number),
-            service: ServiceKey { namespace: name("default"), name: name(template) },
+            service: ServiceKey { namespace: name("default"), name: name(template.trim_end_matches(".old")) },
             slot: Slot::new(slot as u32).unwrap(),
             revision: RevisionNumber(1),
             desired,
             template: Arc::new(self.0[template].clone()),
-            volumes: mounted.collect(),
+            volumes: mounted.chain(heir).collect(),
             attempt: self.1.get(template).copied(),
             is_stop_first: self.2.iter().any(|name| name == template),
             restriction: None,

@@ -55,7 +55,8 @@ impl Dialogue {
             // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
             // timing NAME [initializes] [period=MILLISECONDS] [interval=MILLISECONDS]
             // keeps-files NAME
-            "template" | "container" | "attempts" | "keeps-files" | "timing" => {
+            // heir NAME VOLUME COPY: comes with the stop of its replicas.
+            "template" | "container" | "attempts" | "keeps-files" | "heir" | "timing" => {
                 self.templates.define(command, rest);
                 vec![]
             }
