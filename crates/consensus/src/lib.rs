@@ -35,7 +35,7 @@ pub use message::{Delivery, PeerMessage, PeerMessageKind, StepError};
 pub use node::Consensus;
 pub use ready::{Persist, Read, Ready};
 pub use recovered::{HardState, Recovered, Snapshot, SnapshotMeta};
-pub use status::{Role, Status};
+pub use status::{Role, Stall, Status};
 
 /// The id of a member, which is never reused. Each data directory gets a new random id: a member that lost its disk
 /// must not return with its old id, because the others rely on what it has acknowledged.

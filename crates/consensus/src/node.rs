@@ -14,11 +14,14 @@ use raft::{
 
 use crate::{
     Config, Delivery, HardState, Index, MemberChange, MemberId, Membership, PeerMessage, ProposeError,
-    Proposed, ReadError, Recovered, Role, Snapshot, StartError, Status, StepError, convert, logging,
+    Proposed, ReadError, Recovered, Role, Snapshot, Stall, StartError, Status, StepError, convert, logging,
     message::{self, MAX_MISSED_TERMS, needs_known_sender},
     outputs::InFlight,
     storage::MemoryStorage,
 };
+
+/// The number of election timeouts after which a write counts as stalled.
+const STALL_TIMEOUTS: u32 = 4;
 
 pub struct Consensus {
     pub(crate) config: Config,
@@ -33,6 +36,8 @@ pub struct Consensus {
     pub(crate) membership_ahead: VecDeque<(Index, Membership)>,
     /// Outputs of raft-rs whose writes are not durable yet, oldest first.
     pub(crate) in_flight: VecDeque<InFlight>,
+    /// The time since a write last became durable, while others wait.
+    pub(crate) waiting: Stall,
     /// Messages whose writes are durable. They are returned with the next `Ready`.
     pub(crate) released: Vec<eraftpb::Message>,
     pub(crate) install: Option<Snapshot>,
@@ -62,6 +67,7 @@ impl Consensus {
             membership_since: applied,
             membership_ahead: VecDeque::new(),
             in_flight: VecDeque::new(),
+            waiting: Stall::default(),
             released: Vec::new(),
             install: None,
             installing: None,
@@ -76,12 +82,30 @@ impl Consensus {
     /// Advances the clock by one tick.
     pub fn tick(&mut self) {
         self.flush_proposals();
+        self.step_down_if_stalled();
         if self.is_leader() || self.may_campaign() {
             self.raw.tick();
             self.retry_pre_vote();
         }
         self.leave_joint_state();
         self.finish_step();
+    }
+
+    /// Ends the leadership of a member whose disk hangs. It applies no entry before it has stored it, while its
+    /// heartbeats would prevent an election. It cannot win the next one, because its requests wait for the disk too.
+    fn step_down_if_stalled(&mut self) {
+        self.waiting.ticks = self.waiting.ticks.saturating_add(u32::from(!self.in_flight.is_empty()));
+        if self.stall().is_some() && self.is_leader() && !self.is_only_voter() {
+            tracing::warn!("a write to the log hangs, so this server gives up the leadership");
+            let term = self.raw.raft.term;
+            self.raw.raft.become_follower(term, 0);
+            self.waiting.has_ended_leadership = true;
+        }
+    }
+
+    /// Returns `None` unless a write has been pending for several election timeouts.
+    pub fn stall(&self) -> Option<Stall> {
+        Some(self.waiting).filter(|waiting| waiting.ticks >= STALL_TIMEOUTS * self.config.election_ticks)
     }
 
     /// Repeats a failed pre-vote with every tick.

@@ -85,6 +85,7 @@ impl Consensus {
             self.install = front.install.or(self.install.take());
         }
         if let Some(last) = last {
+            self.waiting = crate::Stall::default();
             self.raw.on_persist_ready(last);
             self.finish_step();
         }

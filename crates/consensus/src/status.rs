@@ -9,6 +9,13 @@ pub enum Role {
     Leader,
 }
 
+/// A time in which the disk completes no write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stall {
+    pub ticks: u32,
+    pub has_ended_leadership: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub id: MemberId,

@@ -246,6 +246,11 @@ impl<C: Codec> Manager<C> {
         self.consensus.status()
     }
 
+    /// See [`Consensus::stall`].
+    pub fn stall(&self) -> Option<consensus::Stall> {
+        self.consensus.stall()
+    }
+
     fn handle(&mut self, now: Timestamp, event: Event) {
         match event {
             Event::Request { .. }

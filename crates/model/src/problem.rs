@@ -167,6 +167,8 @@ kinds! {
     NodeIsolated = "node-isolated", "Node isolated";
     /// Also a disk that is nearly full.
     DiskFull = "disk-full", "Disk full";
+    /// The disk of a server completes no writes.
+    DiskStalled = "disk-stalled", "Disk stalled";
     /// The memory or the processors of a node are nearly exhausted.
     Overloaded = "overloaded", "Node overloaded";
     WrongClock = "wrong-clock", "Wrong clock";

@@ -6,7 +6,7 @@ use manager::View;
 use model::{
     Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Mode, Name, Node, NodeId, Problem, ProblemKind,
     Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, listing::first_few,
-    schedule::utc,
+    schedule::utc, waiting::roughly,
 };
 
 use super::critical_if;
@@ -217,6 +217,13 @@ pub fn network_obstacle(view: &View, node: &Node) -> Option<String> {
     conflict.or_else(|| view.observed.node(node.info.id)?.usage.as_ref()?.obstacle.clone())
 }
 
+/// A time in which the log of a server has completed no write.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskStall {
+    pub lasted: Millis,
+    pub has_ended_leadership: bool,
+}
+
 /// The facts that only a server knows about itself.
 #[derive(Debug)]
 pub struct ServerFacts<'a> {
@@ -225,6 +232,7 @@ pub struct ServerFacts<'a> {
     pub data_dir: &'a Path,
     /// The reason why the log cannot be written.
     pub write_failure: Option<String>,
+    pub stall: Option<DiskStall>,
     /// The space of the disk with the log.
     pub free_and_total: Option<[Bytes; 2]>,
     /// The end of the server's certificate, if its renewal is overdue.
@@ -232,7 +240,7 @@ pub struct ServerFacts<'a> {
 }
 
 pub fn of_server(facts: ServerFacts<'_>) -> Vec<Problem> {
-    let ServerFacts { name, data_dir, write_failure, free_and_total, overdue_end } = facts;
+    let ServerFacts { name, data_dir, write_failure, stall, free_and_total, overdue_end } = facts;
     let subject = Subject::Server(name.map_or("-", Name::as_str).to_owned());
     let disk = match (write_failure, free_and_total) {
         (Some(reason), _) => Some((Severity::Critical, format!("the log cannot be written: {reason}"))),
@@ -247,7 +255,13 @@ pub fn of_server(facts: ServerFacts<'_>) -> Vec<Problem> {
         let command = format!("df -h {}", data_dir.display());
         Problem::new(ProblemKind::DiskFull, severity, subject.clone(), reason, command)
     });
-    disk.into_iter().chain(overdue_end.map(|end| overdue_certificate(subject, end))).collect()
+    let stalled = stall.map(|DiskStall { lasted, has_ended_leadership }| {
+        let repair = if has_ended_leadership { ", so it gave up the leadership" } else { "" };
+        let reason = format!("the server could not write to its disk for {}{repair}", roughly(lasted));
+        let command = "journalctl --dmesg".to_owned();
+        Problem::new(ProblemKind::DiskStalled, Severity::Warning, subject.clone(), reason, command)
+    });
+    disk.into_iter().chain(stalled).chain(overdue_end.map(|end| overdue_certificate(subject, end))).collect()
 }
 
 pub fn no_leader(view: &View) -> Option<Problem> {

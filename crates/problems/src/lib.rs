@@ -29,7 +29,9 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use manager::View;
 use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
 
-pub use hosts::{LOST_AFTER, ServerFacts, network_obstacle, no_leader, of_server, unreachable_server};
+pub use hosts::{
+    DiskStall, LOST_AFTER, ServerFacts, network_obstacle, no_leader, of_server, unreachable_server,
+};
 
 /// The knowledge of the leader that is not in its view.
 #[derive(Debug, Default)]

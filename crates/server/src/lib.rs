@@ -153,7 +153,8 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     let Config { data_dir, socket: path, unlock, audit_log, member, loopback } = config;
     let seed = random().map_err(Error::Random)?;
     let member = member.map(LocalMember::open).transpose()?;
-    let audit = AuditLog::new(audit_log.unwrap_or_else(|| data_dir.join(access::audit::FILE)));
+    let audit = AuditLog::start(audit_log.unwrap_or_else(|| data_dir.join(access::audit::FILE)));
+    let audit = audit.map_err(Error::Thread)?;
     let loopback = member.is_none() && (loopback || cluster::loopback::was_used(&data_dir));
     let Open { manager, log, keys, cluster, local } =
         open(data_dir.clone(), unlock, seed, member.as_ref(), loopback)?;
@@ -181,7 +182,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     let _stops = StopOnDrop(event_loop.clone());
     let relays = Relays::default();
     let finder = Finder::new(event_loop.clone(), relays.clone(), member.as_ref(), data_dir.clone());
-    let leader = Leader::new(event_loop.clone(), relays, audit, finder, cluster);
+    let leader = Leader::new(event_loop.clone(), relays, audit.clone(), finder, cluster);
     let mut tasks = start_lasting_tasks(&leader, member.as_ref());
     if member.as_ref().is_some_and(|member| matches!(member.config.start_mode, StartMode::Bootstrap)) {
         tokio::spawn(cluster::bootstrap::commit_initial_state(data_dir.clone(), event_loop.clone()));
@@ -216,10 +217,9 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     // Sessions and watches have ended with the event loop. Other streams, such as commands in containers, get no more
     // time.
     drop(close);
-    match tokio::time::timeout(STREAM_END_TIMEOUT, serve).await {
-        Ok(served) => Ok(served?),
-        Err(_) => Ok(()),
-    }
+    let served = tokio::time::timeout(STREAM_END_TIMEOUT, serve).await;
+    audit.flush().await;
+    Ok(served.unwrap_or(Ok(()))?)
 }
 
 /// Starts the tasks without which the server must not continue. One that ends returns its purpose.

@@ -394,3 +394,46 @@ fn member_with_the_longest_log_is_elected_within_two_election_timeouts() {
     }
     assert_eq!(left[0].status().role, Role::Leader);
 }
+
+#[test]
+fn leader_whose_writes_hang_is_replaced_and_follows_its_successor() {
+    let mut members: Vec<Consensus> = (1..=3).map(|id| member(id, 3)).collect();
+    while members[0].status().role != Role::Leader {
+        members[0].tick();
+        exchange_messages(&mut members);
+    }
+    members[0].propose(b"never stored by the leader".to_vec()).expect("it is the leader");
+    let mut last_write = 0;
+    let mut run = |members: &mut [Consensus], ticks| {
+        for _ in 0..ticks {
+            members.iter_mut().for_each(Consensus::tick);
+            for _round in 0..8 {
+                let unconfirmed = drain(&mut members[0]);
+                last_write = writes(&unconfirmed).last().map_or(last_write, |write| write.number);
+                let mut said = messages(unconfirmed);
+                said.extend(members[1..].iter_mut().flat_map(take_messages));
+                for message in said {
+                    members[message.to as usize - 1].step(message).expect("a valid message");
+                }
+            }
+        }
+    };
+    run(&mut members, 30);
+    assert_eq!((members[0].status().role, members[0].stall()), (Role::Leader, None));
+    run(&mut members, 25);
+    let successor = members[1].status().leader.filter(|id| *id != 1).expect("another leader");
+    assert_eq!(members[0].status().role, Role::Follower { leader: Some(successor) });
+    assert!(members[0].stall().is_some_and(|stall| stall.has_ended_leadership));
+
+    members[0].persisted(last_write);
+    assert_eq!(members[0].stall(), None);
+}
+
+#[test]
+fn only_voter_keeps_leading_while_its_writes_hang() {
+    let mut one = member(1, 1);
+    drain(&mut one);
+    (0..100).for_each(|_| one.tick());
+    assert_eq!(one.status().role, Role::Leader);
+    assert!(one.stall().is_some_and(|stall| !stall.has_ended_leadership));
+}

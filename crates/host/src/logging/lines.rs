@@ -1,10 +1,10 @@
-//! Writes log lines to standard error without ever blocking or ending a daemon.
+//! Writes log lines to standard error without waiting for a reader or ending a daemon.
 //!
 //! A line that cannot be written is dropped and counted: the disk of a log file is full, or the reader of a pipe has
 //! ended or stopped reading. The next line that can be written is preceded by the number of dropped lines.
 //!
 //! Pipes and terminals are opened again in non-blocking mode, because `O_NONBLOCK` would otherwise apply to all
-//! processes that share the descriptor. Sockets get a flag with each write. Regular files do not block on a reader.
+//! processes that share the descriptor. Sockets get a flag with each write. Regular files block only if their disk hangs.
 
 use std::{
     fs::File,
@@ -51,6 +51,18 @@ impl LogLines {
             Out::File(shared)
         };
         Ok(LogLines(Mutex::new(Lines { out, dropped: 0 })))
+    }
+
+    pub fn may_block(&self) -> bool {
+        match &self.0.lock().out {
+            Out::File(file) => !rustix::fs::fcntl_getfl(file).is_ok_and(|it| it.contains(OFlags::NONBLOCK)),
+            Out::Socket(_) => false,
+        }
+    }
+
+    /// Counts lines that were dropped on their way here.
+    pub fn count_dropped(&self, count: u64) {
+        self.0.lock().dropped += count;
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{membership::Membership, memory};
 const MIN_CERTIFICATE_LIFETIME: Millis = Millis(6_000);
 
 pub fn run(args: args::Server) -> Result<ExitCode, Failure> {
-    crate::logging::start(args.log.format);
+    crate::logging::start_without_blocking(args.log.format).or_fail("the server cannot start")?;
     supervision::exit_on_panic();
     memory::disable_huge_pages();
     if args.supervised {

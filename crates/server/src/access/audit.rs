@@ -12,33 +12,35 @@
 //!
 //! `namespaces` is present if the request is about nothing else. It decides which administrators may `read` the line.
 //!
-//! A line is in the file before the response is sent. It is not synced, so it survives a crash of the server but not
-//! one of the host.
+//! A line is in the file before the response is sent ([`AuditLog::flush`]). It is not synced, so it survives a crash of
+//! the server but not one of the host. A thread of its own writes the file. If that hangs for a second, responses stop
+//! waiting, and the lines follow later.
 //!
 //! The file is `audit.log` in the server's data directory, or the one in `--audit-log`. At [`MAX_FILE_BYTES`] it is
 //! renamed to `audit.log.1`, that one to `audit.log.2`, and so on; there are at most [`MAX_FILES`]. A failed write
 //! blocks no request, because a full disk must not keep an administrator from draining its host. The server reports the
 //! failure in its own log, at once and then every minute, and the next line has the number of `lost` ones.
 
+mod file;
 pub(crate) mod filter;
 pub(crate) mod read;
 
 use std::{
     collections::BTreeSet,
-    fs::{File, OpenOptions},
-    io::{self, Write as _},
+    io,
     net::SocketAddr,
-    os::unix::fs::{FileExt as _, OpenOptionsExt},
-    path::{Path, PathBuf},
-    sync::Arc,
+    path::PathBuf,
+    sync::{Arc, mpsc},
     time::{Duration, Instant},
 };
 
 use model::Name;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
+use tokio::{sync::watch, time::timeout};
 use tonic::{Code, Status};
 
+use self::file::LogFile;
 use crate::{access::Caller, clock};
 
 /// The file name in the server's data directory.
@@ -47,8 +49,10 @@ pub const FILE: &str = "audit.log";
 pub const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The most files, including the current one.
 pub const MAX_FILES: u32 = 4;
-/// The interval between messages about a lasting failure.
-const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time that a response waits for its line.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The most lines that wait in memory while the file hangs.
+const MAX_QUEUED_LINES: u64 = 10_000;
 /// The most lines per minute for requests without a valid token. Without a limit they could push out all others.
 const MAX_UNAUTHENTICATED_PER_MINUTE: u32 = 6;
 /// The same for refused logins of repositories that have a rule. Their jobs may have no right to anything.
@@ -56,16 +60,20 @@ const MAX_REFUSED_JOBS_PER_MINUTE: u32 = 60;
 
 /// Clones write to the same file.
 #[derive(Clone, Debug)]
-pub(crate) struct AuditLog(Arc<Mutex<LogFile>>);
+pub(crate) struct AuditLog(Arc<Mutex<Queue>>);
 
+/// The way to the thread that writes the file.
 #[derive(Debug)]
-struct LogFile {
+struct Queue {
     path: PathBuf,
-    max_file_bytes: u64,
-    open: Option<(File, u64)>,
-    /// The number of lines that could not be written since the last one that could.
-    lost: u64,
-    failure_logged_at: Option<Instant>,
+    /// Each line comes with the number of those that were dropped before it.
+    to_file: mpsc::Sender<(Json, u64)>,
+    /// The number of lines that the thread was given, and of those that it has finished.
+    queued: u64,
+    written: watch::Receiver<u64>,
+    /// The value of `queued` for which a request last waited in vain.
+    overdue: u64,
+    dropped: u64,
     unauthenticated: UnauthenticatedLimit,
     refused_jobs: UnauthenticatedLimit,
 }
@@ -148,25 +156,42 @@ fn reason(status: &Status) -> String {
 }
 
 impl AuditLog {
-    pub(crate) fn new(path: PathBuf) -> AuditLog {
-        AuditLog::with_max_file_bytes(path, MAX_FILE_BYTES)
-    }
-
-    fn with_max_file_bytes(path: PathBuf, max_file_bytes: u64) -> AuditLog {
+    /// Starts the thread that writes the file. It ends with the last clone.
+    pub(crate) fn start(path: PathBuf) -> io::Result<AuditLog> {
+        let (to_file, lines) = mpsc::channel::<(Json, u64)>();
+        let (progress, written) = watch::channel(0);
+        let mut file = LogFile::new(path.clone(), MAX_FILE_BYTES);
+        std::thread::Builder::new().name("audit".to_owned()).spawn(move || {
+            for (line, dropped) in lines {
+                file.lost += dropped;
+                file.write(line);
+                progress.send_modify(|count| *count += 1);
+            }
+        })?;
         let [unauthenticated, refused_jobs] =
             [MAX_UNAUTHENTICATED_PER_MINUTE, MAX_REFUSED_JOBS_PER_MINUTE].map(|max_lines| {
                 UnauthenticatedLimit { max_lines, minute: Instant::now(), lines: 0, omitted: 0 }
             });
-        let lines = LogFile {
+        let queue = Queue {
             path,
-            max_file_bytes,
-            open: None,
-            lost: 0,
-            failure_logged_at: None,
+            to_file,
+            queued: 0,
+            written,
+            overdue: 0,
+            dropped: 0,
             unauthenticated,
             refused_jobs,
         };
-        AuditLog(Arc::new(Mutex::new(lines)))
+        Ok(AuditLog(Arc::new(Mutex::new(queue))))
+    }
+
+    /// Waits until all lines so far are in the file, unless the file hangs.
+    pub(crate) async fn flush(&self) {
+        let Some((queued, mut written)) = self.lines().awaited() else { return };
+        if timeout(PATIENCE, written.wait_for(|count| *count >= queued)).await.is_err() {
+            self.lines().overdue = queued;
+            tracing::warn!("a write to the audit log hangs; requests do not wait for it");
+        }
     }
 
     /// Records a request without a valid token.
@@ -200,8 +225,7 @@ impl AuditLog {
         self.lines().path.clone()
     }
 
-    /// A panic while the lock is held leaves at worst a truncated line.
-    fn lines(&self) -> parking_lot::MutexGuard<'_, LogFile> {
+    fn lines(&self) -> parking_lot::MutexGuard<'_, Queue> {
         self.0.lock()
     }
 }
@@ -221,92 +245,26 @@ impl UnauthenticatedLimit {
     }
 }
 
-impl LogFile {
+impl Queue {
     fn write(&mut self, line: Json) {
+        if self.queued.saturating_sub(*self.written.borrow()) >= MAX_QUEUED_LINES {
+            self.dropped += 1;
+            return;
+        }
         let mut object = json!({ "time": time() });
         if let (Some(object), Json::Object(line)) = (object.as_object_mut(), line) {
             object.extend(line);
-            if self.lost > 0 {
-                object.insert("lost".to_owned(), self.lost.into());
-            }
         }
-        match self.append(&format!("{object}\n")) {
-            Ok(()) => {
-                if self.lost > 0 {
-                    tracing::warn!(
-                        lost = self.lost,
-                        "the audit log can be written again; it lacks some lines"
-                    );
-                }
-                (self.lost, self.failure_logged_at) = (0, None);
-            }
-            Err(error) => {
-                self.lost += 1;
-                // Opening the file again may help.
-                self.open = None;
-                if self.failure_logged_at.is_none_or(|at| at.elapsed() >= FAILURE_LOG_INTERVAL) {
-                    self.failure_logged_at = Some(Instant::now());
-                    let (path, lost) = (self.path.display(), self.lost);
-                    tracing::error!(%path, %error, lost, "the audit log cannot be written; requests are still executed");
-                }
-            }
-        }
+        self.queued += 1;
+        // Fails only after a panic of the thread, which ends the server.
+        let _ = self.to_file.send((object, std::mem::take(&mut self.dropped)));
     }
 
-    fn append(&mut self, line: &str) -> io::Result<()> {
-        let bytes = line.len() as u64;
-        if self.open.as_ref().is_some_and(|(_, length)| length + bytes > self.max_file_bytes) {
-            self.open = None;
-            rotate(&self.path)?;
-        }
-        if self.open.is_none() {
-            let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
-            let mut length = file.metadata()?.len();
-            if ends_within_a_line(&self.path, length) {
-                file.write_all(b"\n")?;
-                length += 1;
-            }
-            self.open = Some((file, length));
-        }
-        let Some((file, length)) = &mut self.open else { return Ok(()) };
-        file.write_all(line.as_bytes())?;
-        *length += bytes;
-        Ok(())
+    /// Returns the count that `written` has to reach; `None` if it has, or if the file hangs.
+    fn awaited(&self) -> Option<(u64, watch::Receiver<u64>)> {
+        let written = *self.written.borrow();
+        (self.overdue..self.queued).contains(&written).then(|| (self.queued, self.written.clone()))
     }
-}
-
-/// Whether a crash or a full disk has left half a line, which would make the next line unreadable too.
-fn ends_within_a_line(path: &Path, length: u64) -> bool {
-    let mut last = [0];
-    length > 0
-        && File::open(path).and_then(|file| file.read_exact_at(&mut last, length - 1)).is_ok()
-        && last != *b"\n"
-}
-
-/// Returns the path of the current file for 0, and those of older files for higher numbers.
-fn numbered(path: &Path, number: u32) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    if number > 0 {
-        name.push(format!(".{number}"));
-    }
-    PathBuf::from(name)
-}
-
-/// Renames the files, and drops the oldest.
-fn rotate(path: &Path) -> io::Result<()> {
-    // Renaming `/dev/stdout` would remove it for the whole host.
-    if std::fs::symlink_metadata(path).is_ok_and(|found| !found.is_file() && path.starts_with("/dev"))
-        || std::fs::metadata(path).is_ok_and(|found| !found.is_file())
-    {
-        return Ok(());
-    }
-    for number in (1..MAX_FILES).rev() {
-        match std::fs::rename(numbered(path, number - 1), numbered(path, number)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-    }
-    Ok(())
 }
 
 /// The current time in RFC 3339 format, in UTC.
@@ -317,6 +275,8 @@ fn time() -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     fn read(path: &Path) -> Vec<Json> {
@@ -335,20 +295,20 @@ mod tests {
     fn full_files_are_rotated_and_the_oldest_lines_removed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("audit.log");
-        let audit = AuditLog::with_max_file_bytes(path.clone(), 500);
+        let mut audit = LogFile::new(path.clone(), 200);
         for number in 0..100 {
             audit.write(json!({ "number": number }));
         }
         let mut files: Vec<_> = std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap()).collect();
         files.sort_by_key(|file| std::cmp::Reverse(file.file_name()));
         assert_eq!(files.len(), MAX_FILES as usize);
-        assert!(files.iter().all(|file| file.metadata().unwrap().len() <= 500));
+        assert!(files.iter().all(|file| file.metadata().unwrap().len() <= 200));
         let lines: Vec<Json> = files.iter().flat_map(|file| read(&file.path())).collect();
         let numbers: Vec<u64> = lines.iter().map(|line| line["number"].as_u64().unwrap()).collect();
         let first = numbers[0];
         assert_eq!(numbers, (first..100).collect::<Vec<_>>(), "the last ones, and none is missing");
         // A restarted server appends to the same file.
-        AuditLog::with_max_file_bytes(path.clone(), 500).write(json!({ "number": 100 }));
+        LogFile::new(path.clone(), 200).write(json!({ "number": 100 }));
         assert_eq!(read(&path).last().unwrap()["number"], 100);
     }
 
@@ -356,7 +316,7 @@ mod tests {
     fn lines_that_cannot_be_written_are_counted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("away/audit.log");
-        let audit = AuditLog::new(path.clone());
+        let mut audit = LogFile::new(path.clone(), MAX_FILE_BYTES);
         audit.write(json!({ "number": 1 }));
         audit.write(json!({ "number": 2 }));
         std::fs::create_dir(folder.path().join("away")).unwrap();
@@ -367,14 +327,33 @@ mod tests {
         assert_eq!((&lines[1]["number"], &lines[1]["lost"]), (&json!(4), &Json::Null));
     }
 
-    #[test]
-    fn unauthenticated_requests_are_limited_per_minute() {
+    #[tokio::test]
+    async fn a_file_that_hangs_delays_one_response_and_gets_the_queued_lines_later() {
+        use std::io::BufRead as _;
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+        let audit = AuditLog::start(path.clone()).unwrap();
+        (0..MAX_QUEUED_LINES + 2).for_each(|number| audit.write(json!({ "number": number })));
+        audit.flush().await;
+        assert!(futures_util::FutureExt::now_or_never(audit.flush()).is_some());
+
+        let lines = io::BufReader::new(std::fs::File::open(path).unwrap()).lines();
+        let mut lines = lines.map(|line| serde_json::from_str::<Json>(&line.unwrap()).unwrap());
+        assert_eq!(lines.nth(MAX_QUEUED_LINES as usize - 1).unwrap()["number"], MAX_QUEUED_LINES - 1);
+        audit.write(json!({}));
+        assert_eq!(lines.next().unwrap()["lost"], 2);
+    }
+
+    #[tokio::test]
+    async fn unauthenticated_requests_are_limited_per_minute() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("audit.log");
-        let audit = AuditLog::new(path.clone());
+        let audit = AuditLog::start(path.clone()).unwrap();
         for _ in 0..1_000 {
             audit.unauthenticated(None, &Status::unauthenticated("not known"));
         }
+        audit.flush().await;
         assert_eq!(read(&path).len(), MAX_UNAUTHENTICATED_PER_MINUTE as usize);
     }
 }

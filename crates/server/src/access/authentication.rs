@@ -223,10 +223,15 @@ impl Middleware for Authenticator {
         inner: S,
     ) -> Result<http::Response<Body>, Status> {
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
-        let caller = self.0.authenticate(connection.as_ref(), request.headers_mut()).await?;
+        let caller = self.0.authenticate(connection.as_ref(), request.headers_mut()).await;
+        if caller.is_err() {
+            self.0.audit.flush().await;
+        }
+        let caller = caller?;
         let identity = caller.identity.clone();
         request.extensions_mut().insert(caller);
         let answer = inner.answer(request).await;
+        self.0.audit.flush().await;
         Ok(match identity {
             CallerIdentity::Root(_) => answer,
             CallerIdentity::Token(token) => end_with_token(answer, self.0.event_loop.clone(), token),

@@ -12,7 +12,7 @@
 //! - No input is left behind. The holder of the lock processes it, or looks at the inbox again after it released the
 //!   lock, or the dedicated thread is woken.
 //! - A connection thread runs the worker only while recent runs were short and had few inputs. It never waits for the
-//!   lock. It only waits for the disk in a leader that sends nothing to other servers.
+//!   lock. It only waits for the disk in a single voter that sends nothing to other servers.
 //! - Once the worker has ended, the inbox rejects inputs.
 //!
 //! Start reading at [`Driver::submit`].

@@ -12,9 +12,15 @@
 //!
 //! On a virtual machine, waking another thread costs about 40 µs, half of it for the thread that wakes; pwrite and
 //! fdatasync take about 100 µs. Therefore a single write wakes no thread: the thread that serves its connection runs
-//! the manager and writes to the disk. With several servers, the leader's log thread writes while the leader sends the
+//! the manager and writes to the disk. With several voters, only the log's thread writes, while the leader sends the
 //! entry to the followers. Under load, the dedicated thread processes inputs in batches: they share one step of the
 //! manager, one pwrite and one fdatasync, and the other threads stay free for connections.
+//!
+//! # A disk that hangs
+//!
+//! A leader whose log hangs steps down (`Consensus::stall`), and forwards requests like any follower. That needs the
+//! worker and the connection threads, so neither writes another file: snapshots, the audit log, standard error,
+//! certificates and data keys are written by other threads.
 //!
 //! Start reading at [`EventLoopHandle::request`], then `worker::Worker::run`.
 
@@ -323,6 +329,10 @@ impl EventLoopHandle {
     /// Returns the reason why the log cannot be written; `None` while it can.
     pub(crate) fn disk_full(&self) -> Option<String> {
         self.published.disk_full()
+    }
+
+    pub(crate) fn recent_stall(&self) -> Option<problems::DiskStall> {
+        self.published.recent_stall()
     }
 
     pub(crate) fn contacts(&self) -> published::Contacts {

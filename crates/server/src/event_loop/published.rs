@@ -12,7 +12,13 @@ use consensus::MemberId;
 use manager::View;
 use model::{Member, MemberPart, Version};
 use parking_lot::{Mutex, MutexGuard};
+use problems::DiskStall;
 use tokio::sync::watch;
+
+/// The time for which a stall is reported after it was last seen.
+const STALL_MEMORY: Duration = Duration::from_secs(1);
+/// The same if it has ended the leadership, so that the next leader learns of it and adds it to the timeline.
+const STEP_DOWN_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) fn published(view: View) -> (Publisher, Published) {
     let health = Arc::default();
@@ -63,6 +69,8 @@ struct Health {
     last_leader_contact: Option<Instant>,
     /// Why the disk is full; `None` while the log accepts writes.
     disk_full: Option<String>,
+    /// The last stall of the log, and the time until which it is reported.
+    stall: Option<(DiskStall, Instant)>,
     contacts: Contacts,
 }
 
@@ -120,6 +128,11 @@ impl Publisher {
         self.health().disk_full = disk_full;
     }
 
+    pub(super) fn record_stall(&self, stall: DiskStall) {
+        let memory = if stall.has_ended_leadership { STEP_DOWN_MEMORY } else { STALL_MEMORY };
+        self.health().stall = Some((stall, Instant::now() + memory));
+    }
+
     fn health(&self) -> MutexGuard<'_, Health> {
         self.health.lock()
     }
@@ -136,6 +149,10 @@ impl Published {
 
     pub(super) fn contacts(&self) -> Contacts {
         self.health.lock().contacts.clone()
+    }
+
+    pub(super) fn recent_stall(&self) -> Option<DiskStall> {
+        self.health.lock().stall.filter(|(_, until)| Instant::now() < *until).map(|(stall, _)| stall)
     }
 
     pub(super) fn disk_full(&self) -> Option<String> {

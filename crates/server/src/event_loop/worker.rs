@@ -16,6 +16,7 @@ use manager::{
     Effect, Event, Manager, MemberError, MemberRequest, ReadId, Reply, Request, RequestError, RequestId,
     SessionId, View,
 };
+use problems::DiskStall;
 use store::State;
 use tokio::sync::oneshot;
 
@@ -155,6 +156,11 @@ impl Worker {
         }
         // Without a leader no read is answered, so drop the reads of callers that have disconnected.
         self.reads.retain(|_, reply| !reply.is_closed());
+        if let Some(stall) = self.manager.stall().filter(|_| self.disk_full.is_none()) {
+            let lasted = (TICK * stall.ticks).into();
+            self.publisher
+                .record_stall(DiskStall { lasted, has_ended_leadership: stall.has_ended_leadership });
+        }
         events.push(Event::Tick);
         events.extend(self.transfer_leadership_if_full());
         self.next_tick = Instant::now() + TICK;
@@ -168,11 +174,17 @@ impl Worker {
             sends |= matches!(&effect, Effect::Send(messages) if !messages.is_empty());
             self.execute(effect, &mut writes);
         }
-        // Write last, so that replies and messages do not wait for the disk. A connection thread may only wait for it in a
-        // leader without other servers to send to: such threads transmit the messages, and a follower whose disk hangs
-        // must still answer.
-        let leads_without_sending = !sends && self.manager.status().role == Role::Leader;
-        self.write(writes, thread == ThreadKind::Dedicated || leads_without_sending)
+        // Write last, so that replies and messages do not wait for the disk. Only a single voter may wait for it: any
+        // other server whose disk hangs must still notice a new leader, and forward requests to it. Connection threads
+        // also transmit the messages.
+        let may_wait =
+            (thread == ThreadKind::Dedicated || !sends) && !writes.is_empty() && self.leads_alone();
+        self.write(writes, may_wait)
+    }
+
+    fn leads_alone(&self) -> bool {
+        let consensus::Status { role, membership, .. } = self.manager.status();
+        role == Role::Leader && membership.voters.len() == 1 && !membership.is_joint()
     }
 
     /// Writes and syncs at once if no earlier write is pending and this thread `may_wait`. Otherwise the log's thread

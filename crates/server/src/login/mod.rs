@@ -171,6 +171,7 @@ impl v1::login_server::Login for LoginService {
             });
             self.audit.write_limited(attempt.sender, line);
         }
+        self.audit.flush().await;
         result.map(Response::new)
     }
 }

@@ -111,6 +111,7 @@ impl Finder {
             name: own.as_ref().and_then(|(id, _)| Some(&view.state.member(*id)?.name)),
             data_dir,
             write_failure: event_loop.disk_full(),
+            stall: event_loop.recent_stall(),
             free_and_total: disk
                 .map(|it| [it.f_bfree, it.f_blocks].map(|blocks| Bytes(blocks * it.f_frsize))),
             overdue_end: own.as_ref().and_then(|(_, validity)| validity.borrow().overdue_end(clock::wall())),

@@ -16,7 +16,7 @@ use proto::v1;
 use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
-use super::{MAX_FILES, filter::Filter, numbered};
+use super::{MAX_FILES, file::numbered, filter::Filter};
 
 /// The bytes that are read at once. It exceeds the longest line, which names a thousand objects.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -166,7 +166,15 @@ mod tests {
     use proptest::{prelude::*, sample::Index};
     use serde_json::json;
 
-    use super::{super::AuditLog, *};
+    use super::{
+        super::{
+            MAX_FILE_BYTES,
+            file::{LogFile, rotate},
+        },
+        *,
+    };
+
+    const TIME: &str = "2026-01-01T00:00:00.000Z";
 
     fn of_verb(verb: &str) -> Filter {
         let request = v1::ListAuditRequest { verb: verb.to_owned(), ..Default::default() };
@@ -184,11 +192,11 @@ mod tests {
     fn pages_continue_without_gaps_while_files_rotate() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("audit.log");
-        let audit = AuditLog::with_max_file_bytes(path.clone(), 500);
-        (0..20).for_each(|n| audit.write(json!({ "n": n })));
+        let mut audit = LogFile::new(path.clone(), 500);
+        (0..20).for_each(|n| audit.write(json!({ "time": TIME, "n": n })));
         let first = page(&path, &of_verb(""), None, 7).unwrap();
         assert_eq!(numbers(&first), (13..20).rev().collect::<Vec<_>>());
-        (20..35).for_each(|n| audit.write(json!({ "n": n })));
+        (20..35).for_each(|n| audit.write(json!({ "time": TIME, "n": n })));
         let rest = page(&path, &of_verb(""), first.older.parse().ok(), 100).unwrap();
         assert_eq!((numbers(&rest), rest.older), ((0..13).rev().collect(), String::new()));
     }
@@ -214,7 +222,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
-        super::super::rotate(&path).unwrap();
+        rotate(&path).unwrap();
         assert!(path.exists());
         assert!(page(&path, &of_verb(""), None, 1).unwrap_err().to_string().contains("a device or a pipe"));
     }
@@ -232,8 +240,8 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("audit.log");
             let write = |n: u64, namespace: &str| {
-                let entry = json!({ "n": n, "who": { "token": "ci" }, "namespaces": [namespace], "outcome": "refused" });
-                AuditLog::new(path.clone()).write(entry);
+                let entry = json!({ "time": TIME, "n": n, "who": { "token": "ci" }, "namespaces": [namespace], "outcome": "refused" });
+                LogFile::new(path.clone(), MAX_FILE_BYTES).write(entry);
                 fs::read(&path).unwrap()
             };
             let first = write(1, "shop");
