@@ -3,6 +3,7 @@
 mod affinity;
 mod applications;
 mod backups;
+mod balancers;
 mod certificates;
 mod compose_application;
 mod compose_commands;

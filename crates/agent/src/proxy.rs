@@ -14,6 +14,7 @@
 mod supervisor;
 
 mod contents;
+mod cut_off;
 mod drains;
 mod process;
 mod protocol;

@@ -22,8 +22,8 @@ use model::{
 };
 
 use crate::{
-    Codec, Effect, Manager, SessionId, endpoint_draining::EndpointDraining, gaps::Gaps, routes,
-    virtual_addresses::UnstoredAddresses,
+    Codec, Effect, Manager, SessionId, endpoint_draining::EndpointDraining, gaps::Gaps,
+    impaired::impaired_nodes, routes, virtual_addresses::UnstoredAddresses,
 };
 
 /// The low bits of a version count the changes of one term; the high bits are the term.
@@ -257,7 +257,9 @@ impl<C: Codec> Manager<C> {
         {
             self.directory.mark_services_dirty(self.state.services().map(|service| service.key.clone()));
         }
-        self.directory.put_proxies(routes::listed_proxies(&self.state));
+        let mut proxies = routes::listed_proxies(&self.state);
+        proxies.impaired = impaired_nodes(&self.state, &self.observed, &self.directory.listings, &proxies);
+        self.directory.put_proxies(proxies);
         while let Some(node) = self.directory.dirty.pop_first() {
             let listing = self.state.node(node).cloned().map(|known| Arc::new(self.listing(&known)));
             if self.directory.put(node, listing) {

@@ -59,6 +59,7 @@ mod versioned;
 mod directory;
 mod endpoint_draining;
 mod gaps;
+mod impaired;
 mod sessions;
 mod virtual_addresses;
 mod volumes;

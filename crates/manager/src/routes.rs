@@ -156,5 +156,7 @@ pub(crate) fn listed_proxies(state: &State) -> ListedProxies {
     let nodes = state.routed_services().take(1).flat_map(|_| state.nodes());
     let drained = nodes.filter(|node| matches!(node.scheduling, Scheduling::Draining { .. }));
     let leaving = drained.map(|node| node.info.id).collect();
-    ListedProxies { listeners: settings.listeners.clone(), except, leaving }
+    let nodes = state.routed_services().take(1).flat_map(|_| state.nodes());
+    let down = nodes.filter(|node| node.down_since.is_some()).map(|node| node.info.id).collect();
+    ListedProxies { listeners: settings.listeners.clone(), except, leaving, impaired: BTreeSet::new(), down }
 }

@@ -77,6 +77,9 @@ pub struct ListedProxies {
     pub except: BTreeSet<NodeId>,
     /// The drained nodes. Their proxies fail the health checks of load balancers.
     pub leaving: BTreeSet<NodeId>,
+    /// The nodes that reach fewer services than another node with a proxy.
+    pub impaired: BTreeSet<NodeId>,
+    pub down: BTreeSet<NodeId>,
 }
 
 /// A route in the directory. It names secrets and certificates by their contents, which nodes request.
@@ -101,6 +104,8 @@ pub struct ProxyConfig {
     pub listeners: Listeners,
     /// Whether load balancers should stop sending clients to this node.
     pub is_leaving: bool,
+    /// The same, because other nodes serve them better.
+    pub is_cut_off: bool,
     /// The services with routes, and those that their `forwardAuth` asks.
     pub services: BTreeMap<ServiceKey, ProxiedService>,
     /// The contents that the routes name, as far as the node has them.

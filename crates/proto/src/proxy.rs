@@ -40,6 +40,8 @@ table::conversions! {
         listeners: required,
         except: each(newtype(NodeId)),
         leaving: each(newtype(NodeId)),
+        impaired: each(newtype(NodeId)),
+        down: each(newtype(NodeId)),
     }
 
     ListedRoute as v1::ListedRoute {
@@ -99,6 +101,7 @@ table::conversions! {
 
     ProxyConfig as v1::ProxyConfig {
         is_leaving: same,
+        is_cut_off: same,
         listeners: required,
         services: with(
             |services| services.iter().map(service_to_wire).collect(),

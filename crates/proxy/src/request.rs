@@ -117,6 +117,8 @@ fn decide(
         client.worker.shared.health_checked.begin(Duration::from_secs(60));
         return if table.is_leaving {
             Err(Refusal::Leaving)
+        } else if table.is_cut_off {
+            Err(Refusal::CutOff)
         } else {
             Ok(Decision::Answer(Response::new("ok\n".into())))
         };

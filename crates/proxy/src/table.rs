@@ -31,6 +31,7 @@ use crate::{
 pub(crate) struct Table {
     pub listeners: Listeners,
     pub is_leaving: bool,
+    pub is_cut_off: bool,
     exact: BTreeMap<String, Site>,
     /// By the part after `*.`.
     wildcards: BTreeMap<String, Site>,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use agent_core::Event;
-use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Route};
+use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Route, waiting::roughly};
 use prost::Message as _;
 use proto::v1;
 use tokio::{sync::mpsc, time::sleep_until};
@@ -22,6 +22,7 @@ use self::processes::{Goal, Processes};
 use super::{
     Command, Order,
     contents::{self, Contents, used_by_routes},
+    cut_off::{Leader, is_cut_off},
     drains::Drains,
     protocol::Request,
     sockets::Sockets,
@@ -54,6 +55,8 @@ pub(super) struct Supervisor {
     awaited: BTreeSet<Ipv4Addr>,
     count_responses_at: Instant,
     is_shutting_down: bool,
+    /// Set while other nodes serve clients better.
+    cut_off_since: Option<Instant>,
 }
 
 impl Supervisor {
@@ -72,6 +75,7 @@ impl Supervisor {
             awaited: BTreeSet::new(),
             count_responses_at: Instant::now(),
             is_shutting_down: false,
+            cut_off_since: None,
             host,
         }
     }
@@ -83,6 +87,7 @@ impl Supervisor {
         }
         // The serial number of the last order, and the requests for a status that wait for a later one.
         let (mut applied, mut questions) = (0, Vec::new());
+        let mut uplink = self.host.uplink.subscribe();
         loop {
             let (mut commands, mut has_changed, wake) = (Vec::new(), false, self.next_wake());
             tokio::select! {
@@ -110,6 +115,10 @@ impl Supervisor {
                     }
                 }
             }
+            // A server without a leader accepts a session, and ends it at once.
+            let is_lasting = uplink.has_changed().is_ok_and(|is_new| !is_new);
+            let has_leader = uplink.borrow_and_update().is_some() && is_lasting;
+            has_changed |= self.check_reach(if has_leader { Leader::Connected } else { Leader::Unreachable });
             if has_changed {
                 self.plan().await;
             }
@@ -146,6 +155,31 @@ impl Supervisor {
         is_new
     }
 
+    /// Updates `cut_off_since`, and returns whether it has changed.
+    fn check_reach(&mut self, leader: Leader) -> bool {
+        let Some(Order { services, directory, .. }) = &self.order else { return false };
+        let unreachable = self.host.paths.lock().avoided.clone();
+        let fails =
+            self.goal.serves && is_cut_off(self.node, services.values(), directory, &unreachable, leader);
+        // The events of a node without a leader arrive late, so the second one states the duration.
+        let change = match (self.cut_off_since, fails) {
+            (None, false) | (Some(_), true) => return false,
+            (None, true) => {
+                "fails the health check of load balancers, because it does not reach all services".to_owned()
+            }
+            (Some(since), false) => {
+                format!(
+                    "passes the health check of load balancers again, after {}",
+                    roughly(since.elapsed().into())
+                )
+            }
+        };
+        tracing::warn!("this node {change}");
+        self.host.note_change(change);
+        self.cut_off_since = fails.then(Instant::now);
+        true
+    }
+
     /// Computes the goal from the order and the available contents.
     async fn plan(&mut self) {
         let Some(Order { services, directory, .. }) = &self.order else { return };
@@ -160,6 +194,7 @@ impl Supervisor {
         let listeners = directory.proxies().listeners.clone();
         let mut config = ProxyConfig { listeners, services: services.collect(), ..ProxyConfig::default() };
         config.is_leaving = self.is_shutting_down || directory.proxies().leaving.contains(&self.node);
+        config.is_cut_off = self.cut_off_since.is_some();
         self.goal.serves = !config.services.is_empty() && !directory.proxies().except.contains(&self.node);
         let served = config.services.values().map(|service| &service.listed).filter(|_| self.goal.serves);
         let needed = used_by_routes(served);

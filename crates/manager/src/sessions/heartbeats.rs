@@ -37,6 +37,11 @@ impl<C: Codec> Manager<C> {
                 let ahead_s = (clock.0 / 1_000) as i64 - (self.clock.wall().0 / 1_000) as i64;
                 self.observed.change_if(|observed| observed.set_clock(node, ahead_s));
             }
+            // The directory lists the nodes that reach less than others.
+            let symptoms = [Some(&usage.health.symptoms), self.observed.symptoms(node)];
+            if symptoms.into_iter().flatten().any(|it| !it.unreachable.is_empty()) {
+                self.directory.mark_dirty([node]);
+            }
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }
         self.reads.add_heartbeat(session, number);

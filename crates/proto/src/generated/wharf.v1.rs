@@ -4338,6 +4338,11 @@ pub struct ListedProxies {
     /// The drained nodes.
     #[prost(fixed64, repeated, tag = "3")]
     pub leaving: ::prost::alloc::vec::Vec<u64>,
+    /// The nodes that reach fewer services than another node with a proxy.
+    #[prost(fixed64, repeated, tag = "40")]
+    pub impaired: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed64, repeated, tag = "41")]
+    pub down: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedRoute {
@@ -13987,6 +13992,9 @@ pub struct ProxyConfig {
     /// Health checks of load balancers fail.
     #[prost(bool, tag = "4")]
     pub is_leaving: bool,
+    /// The same, because other nodes serve clients better.
+    #[prost(bool, tag = "40")]
+    pub is_cut_off: bool,
 }
 /// Nested message and enum types in `ProxyConfig`.
 pub mod proxy_config {

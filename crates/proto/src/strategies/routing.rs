@@ -216,6 +216,8 @@ pub(crate) fn listed_proxies() -> BoxedStrategy<Arc<ListedProxies>> {
     let some = (listeners(), btree_set(node_id(), 0..3)).prop_map(|(listeners, except)| ListedProxies {
         listeners,
         leaving: except.iter().skip(1).copied().collect(),
+        impaired: except.iter().take(1).copied().collect(),
+        down: except.iter().skip(2).copied().collect(),
         except,
     });
     prop_oneof![Just(ListedProxies::default()), some].prop_map(Arc::new).boxed()
@@ -251,6 +253,7 @@ pub(crate) fn proxy_config() -> impl Strategy<Value = ProxyConfig> {
     (listeners(), btree_map(key(), service, 0..3), btree_map(content_id(), values(), 0..3)).prop_map(
         |(listeners, services, values)| ProxyConfig {
             is_leaving: values.is_empty(),
+            is_cut_off: services.is_empty(),
             listeners,
             services,
             values,

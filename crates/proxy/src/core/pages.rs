@@ -26,6 +26,8 @@ pub(crate) enum Refusal {
     Unchecked,
     /// The answer to a health check while the node is drained or shuts down.
     Leaving,
+    /// The same while other nodes serve clients better.
+    CutOff,
     Overloaded,
     Maintenance(String),
     TimedOut,
@@ -52,6 +54,7 @@ impl Refusal {
             Refusal::NoCertificate => (503, "This host name has no certificate yet. Try again in a moment."),
             Refusal::Unchecked => (503, "The login service does not answer. Try again in a moment."),
             Refusal::Leaving => (503, "This host is being taken out of service."),
+            Refusal::CutOff => (503, "This host does not reach services that other hosts reach."),
             Refusal::Overloaded => (503, "The proxy has too many requests. Try again in a moment."),
             Refusal::Maintenance(text) if text.is_empty() => (503, "The service is down for maintenance."),
             Refusal::Maintenance(text) => (503, text),

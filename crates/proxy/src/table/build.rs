@@ -41,6 +41,7 @@ impl<'a> Builder<'a> {
         let mut table = Table {
             listeners: self.config.listeners.clone(),
             is_leaving: self.config.is_leaving,
+            is_cut_off: self.config.is_cut_off,
             ..Table::default()
         };
         for (key, service) in &self.config.services {

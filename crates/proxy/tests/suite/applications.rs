@@ -61,6 +61,11 @@ fn the_health_check_needs_no_host_and_fails_while_the_site_still_works() {
         |setup: &Setup| setup.client().send("OPTIONS /.well-known/wharf/health HTTP/1.0\n\n").status();
     assert!(!setup.proxy.status().is_health_checked);
     assert_eq!((check(&setup), setup.proxy.status().is_health_checked), (200, true));
+    for (is_cut_off, status) in [(true, 503), (false, 200)] {
+        setup.config.is_cut_off = is_cut_off;
+        setup.apply();
+        assert_eq!(check(&setup), status);
+    }
     setup.config.is_leaving = true;
     setup.apply();
     let mut client = setup.client();
