@@ -37,6 +37,8 @@ pub(super) struct Replica {
     /// Whether the proxy of this node has removed the replica, and still has requests to it.
     pub(super) has_proxy_requests: bool,
     pub(super) cleaning: Attempts,
+    /// Whether the last cleanup was ordered for a replica that was to start again.
+    pub(super) cleaning_keeps_volumes: bool,
     pub(super) freezing: Attempts,
     pub(super) hooks: Hooks,
     /// Whether an instruction has frozen the containers. `None` if that is unknown.
@@ -273,6 +275,7 @@ impl Replica {
             drain: Drain::NotRequested,
             has_proxy_requests: false,
             cleaning: Attempts::Idle,
+            cleaning_keeps_volumes: false,
             freezing: Attempts::Idle,
             hooks: Hooks::default(),
             is_frozen: None,

@@ -122,6 +122,7 @@ impl Replica {
         if self.cleaning.begin(now) {
             let service = Some(self.record.assignment.service.clone());
             let (volumes, has_failed) = (self.volumes(), self.record.failure.is_some());
+            self.cleaning_keeps_volumes = volumes == Volumes::Kept;
             out.actions.push(Action::Clean { replica: self.id(), service, volumes, has_failed });
         }
     }
@@ -199,6 +200,8 @@ impl Replica {
         self.record.ending_since = None;
         self.drain = Drain::NotRequested;
         match (self.record.phase, self.record.assignment.desired) {
+            // The stop came during the cleanup. Another one hands the kept files over, or deletes them.
+            (_, Desired::Stopped) if self.cleaning_keeps_volumes => {}
             (_, Desired::Stopped) => self.record.phase = Phase::Removed,
             (Phase::Completed | Phase::Failed, Desired::Prepared | Desired::Running) => {}
             (_, Desired::Prepared | Desired::Running) => {
