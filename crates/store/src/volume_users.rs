@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     CopyId, Desired, ImageVolumes, Mount, Name, Replica, ReplicaTemplate, Service, ServiceKey, Slot,
-    VolumeKey, VolumeUse, image_volumes::is_expendable, volume_names,
+    StopReason, VolumeKey, VolumeUse, image_volumes::is_expendable, volume_names,
 };
 
 use crate::State;
@@ -155,7 +155,14 @@ impl State {
         let keeping = service.filter(|service| service.spec.image_volumes == ImageVolumes::Keep);
         let own = keeping.into_iter().flat_map(|service| service.spec.template.own_volumes());
         let new = own.filter(|name| volume_names::is_anonymous(name) && !replica.volumes.contains_key(*name));
-        new.filter_map(|name| {
+        // A replica that had lost its slot before the volume was declared must not forestall the one that has it.
+        let has_lost_slot = move |name: &Name| match &replica.stop_reason {
+            Some(StopReason::Replaced { by }) => {
+                self.revision(&replica.service, *by).is_some_and(|next| !next.template.mounts_volume(name))
+            }
+            reason => matches!(reason, Some(StopReason::Failed { .. } | StopReason::Surplus)),
+        };
+        new.filter(move |name| !has_lost_slot(name)).filter_map(|name| {
             let copy = self.volumes.get(&VolumeKey::of_slot(&replica.service, replica.slot, name))?.current;
             (Some(copy.node) == replica.node).then(|| (name.clone(), copy.id))
         })

@@ -219,6 +219,11 @@ pub enum VolumeError {
     )]
     CannotInherit { service: ServiceKey, node: Name },
     #[error(
+        "service {service} has two replicas in slot {slot}, and only one can keep the files in the VOLUME paths of its \
+         image: try again when `wharf ps {service}` shows one, or end its rollout with `wharf rollout undo {service}`"
+    )]
+    TwoPredecessors { service: ServiceKey, slot: model::Slot },
+    #[error(
         "that revision of service {service} would start without the data in {path}; deploy the earlier version of its \
          file instead"
     )]

@@ -161,7 +161,12 @@ fn inherited(copies: ReportedCopies<'_>, apply: &Apply) -> Result<BTreeMap<Volum
                     node: node.info.name.clone(),
                 });
             }
-            found.insert(volume, id);
+            if found.insert(volume, id).is_some() {
+                return Err(VolumeError::TwoPredecessors {
+                    service: apply.service.clone(),
+                    slot: replica.slot,
+                });
+            }
         }
     }
     Ok(found)

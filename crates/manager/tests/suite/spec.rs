@@ -95,6 +95,11 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             creation: model::Creation::Immediate,
             checkout: None,
         }),
+        "image-volume" => {
+            let facts = model::ImageFacts { volumes: vec![value.to_owned()], port: None };
+            declaration.facts.images.insert(crate::agent::digest(1), Some(facts));
+            declaration.spec.image_volumes = model::ImageVolumes::Keep;
+        }
         "create" if value == "on-write" => {
             let Mount::Volume { creation, .. } = template.main.mounts.last_mut()? else { return None };
             *creation = model::Creation::Unwritten;

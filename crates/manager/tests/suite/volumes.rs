@@ -510,3 +510,31 @@ fn write_on_a_lost_node_is_adopted_when_it_returns() {
     test.run(&format!("hello n1 level={}; obey; tick; obey; tick; obey", FeatureLevel::NEWEST.0));
     assert_eq!((test.volume().current, test.writers()), (written, vec![written]));
 }
+
+#[test]
+fn volume_of_an_image_is_refused_while_two_replicas_have_its_files() {
+    let mut test = Test::without_service();
+    test.run("apply # db; obey; advance 61s; apply # db say=2 ready=60s");
+    assert_contains(&test.run("apply # db image-volume=/data"), "has two replicas in slot 1");
+    assert_eq!(test.view().state.volumes().iter().count(), 0);
+    test.run("advance 61s");
+    let nodes = test.nodes("db");
+    test.run("apply # db image-volume=/data");
+    assert_eq!(Vec::from_iter(test.view().state.volumes().iter().map(|it| it.current.node.0)), nodes);
+}
+
+#[test]
+fn replica_that_was_replaced_earlier_hands_no_files_over() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # db");
+    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().stops_slowly = true;
+    test.run("apply # db say=2");
+    test.run("apply # db image-volume=/data");
+    // A new session gets all assignments again.
+    test.run("bye n1; hello n1; advance 6s");
+    let assigned = test.script.cluster.agents[&NodeId(1)].assigned.values();
+    let stopped = assigned.filter(|one| one.desired == Desired::Stopped);
+    let mut heirs = Vec::from_iter(stopped.map(|one| (one.revision.0, one.heirs().count())));
+    heirs.sort_unstable();
+    assert_eq!(heirs, [(1, 0), (2, 1)]);
+}
