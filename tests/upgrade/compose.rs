@@ -19,6 +19,8 @@ fn project_keeps_its_files_even_if_its_first_deploy_fails() {
     let mut hosts = Hosts::start_prepared(cluster, 3);
     let shop = Project::on(hosts.host(1));
     shop.write(SERVICES);
+    // Until its first deploy, the project is not tied to its files: a slow restart of an agent would move it.
+    shop.ok("wharf cluster settings --node-lost-after 10m");
     shop.ok(&format!("mkdir conf; echo old >conf/a; wharf up -d; {EACH} 'echo row >/data/rows'; done"));
 
     for number in hosts.all() {
