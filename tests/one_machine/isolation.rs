@@ -14,12 +14,13 @@ fn replicas_are_load_balanced_isolated_and_limited() {
     let pids = cluster.pids("web");
     assert_eq!(pids.len(), 3, "{pids:?}");
 
-    let hosts: Vec<String> = (0..9).map(|_| http::get(PORT, "/").expect("an answer")).collect();
-    let turns: BTreeSet<&String> = hosts.iter().collect();
-    assert_eq!(turns.len(), 3, "{hosts:#?}");
-    for turn in hosts.windows(3) {
-        assert_eq!(turn.iter().collect::<BTreeSet<_>>().len(), 3, "not in turn: {hosts:#?}");
-    }
+    // Each change of the port begins its turns anew, such as a late observation that the replicas accept IPv6.
+    wait_for("nine answers of the three replicas in turn", Duration::from_secs(30), || {
+        let hosts: Vec<String> = (0..9).map(|_| http::get(PORT, "/").expect("an answer")).collect();
+        let distinct = |answers: &[String]| answers.iter().collect::<BTreeSet<_>>().len();
+        let is_in_turn = distinct(&hosts) == 3 && hosts.windows(3).all(|turn| distinct(turn) == 3);
+        if is_in_turn { Ok(()) } else { Err(hosts) }
+    });
 
     for kind in ["mnt", "pid", "net", "uts", "ipc", "cgroup"] {
         let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/{kind}")).expect("a namespace");
