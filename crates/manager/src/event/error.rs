@@ -268,6 +268,11 @@ pub enum VolumeError {
     NoOtherNode,
     #[error("the replica cannot run on node {node}, which {reason}; choose another node")]
     Unfit { node: String, reason: String },
+    #[error(
+        "that copy is on node {node}, which {reason}; change that, or scale the services to 0, adopt the copy, and \
+         move it with `wharf volume move`"
+    )]
+    UnfitForCopy { node: String, reason: String },
     /// The text of `explain_conflict`.
     #[error("{0}")]
     Conflict(String),

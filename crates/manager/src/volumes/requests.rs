@@ -100,7 +100,15 @@ impl<C: Codec> Manager<C> {
             replicas.any(|replica| replica.desired == Desired::Running && replica.node.is_some())
         };
         if group.users.iter().any(runs) {
-            VolumeError::check_fit(state, &self.observed, &group, copy.node)?;
+            // Unlike for a move, the user cannot choose another node.
+            let is_open = state.node(copy.node).is_some_and(|node| node.scheduling.is_open());
+            VolumeError::check_fit(state, &self.observed, &group, copy.node).map_err(
+                |error| match error {
+                    VolumeError::Unfit { node, .. } if !is_open => VolumeError::Cordoned(node),
+                    VolumeError::Unfit { node, reason } => VolumeError::UnfitForCopy { node, reason },
+                    other => other,
+                },
+            )?;
         }
         let above = copies.latest(&volume).map(|latest| latest.generation).unwrap_or_default();
         Ok(VolumeChange::Adopt { volume, copy, above })

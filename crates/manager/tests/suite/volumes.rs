@@ -538,3 +538,15 @@ fn replica_that_was_replaced_earlier_hands_no_files_over() {
     heirs.sort_unstable();
     assert_eq!(heirs, [(1, 0), (2, 1)]);
 }
+
+#[test]
+fn adoption_on_a_cordoned_node_advises_to_uncordon_it() {
+    let mut test = Test::new("");
+    let earlier = test.volume().current;
+    test.move_to(2);
+    test.run("cordon # n1");
+    assert_contains(&test.adopt(Some(earlier.id)), "`wharf node uncordon n1`");
+    test.run("uncordon # n1");
+    test.adopt(Some(earlier.id));
+    assert_eq!(test.volume().current, earlier);
+}
