@@ -1,5 +1,6 @@
 //! Messages about problems and deploys, while receivers, servers and nodes fail.
 
+mod formats;
 mod mock;
 
 use std::{

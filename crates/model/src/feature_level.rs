@@ -146,7 +146,7 @@ impl FeatureLevel {
     pub const COMPOSE_SEMANTICS: FeatureLevel = FeatureLevel(23);
     /// Lineages of backups, restores in place, deletions that can be taken back, and specs that nodes report.
     pub const RECOVERY: FeatureLevel = FeatureLevel(23);
-    /// Repairs, the timeline, failing routes in notices, and receivers at Telegram and Teams.
+    /// Repairs, the timeline, failing routes in notices, and receivers by e-mail, Telegram and Teams.
     pub const REPAIRS: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);

@@ -24,14 +24,15 @@ impl fmt::Display for ReceiverKey {
 pub struct Receiver {
     pub key: ReceiverKey,
     pub format: ReceiverFormat,
-    /// An HTTP or HTTPS URL. It is a secret, because chat services accept messages from everybody who knows it.
+    /// An HTTP or HTTPS URL, or that of a mail server. It is a secret, because chat services accept messages from
+    /// everybody who knows it.
     pub address: SecretText,
     /// Whether the receiver also gets the messages about the previews of its namespace.
     pub includes_previews: bool,
     pub announces_deploys: bool,
     /// Problems of a lower severity cause no message.
     pub least_severity: Severity,
-    /// CA certificates in PEM that are trusted for its HTTPS server, beside those of the system.
+    /// CA certificates in PEM that are trusted for its server, beside those of the system.
     pub ca: Option<String>,
     /// The URL of the published dashboard, for links in messages. It does not end with a slash.
     pub dashboard: Option<String>,
@@ -52,6 +53,11 @@ pub enum ReceiverFormat {
     /// The address is that of the method `sendMessage`, with the chat in its query.
     Telegram,
     Teams,
+    /// The address names the SMTP server and the login.
+    Email {
+        from: String,
+        to: Vec<String>,
+    },
     Ntfy {
         /// The bearer token for a protected topic.
         token: Option<SecretText>,
@@ -65,7 +71,9 @@ pub enum ReceiverFormat {
 impl ReceiverFormat {
     pub fn needs(&self) -> FeatureLevel {
         match self {
-            ReceiverFormat::Telegram | ReceiverFormat::Teams => FeatureLevel::REPAIRS,
+            ReceiverFormat::Telegram | ReceiverFormat::Teams | ReceiverFormat::Email { .. } => {
+                FeatureLevel::REPAIRS
+            }
             ReceiverFormat::Webhook { .. }
             | ReceiverFormat::Slack
             | ReceiverFormat::Discord
@@ -81,6 +89,7 @@ impl ReceiverFormat {
             ReceiverFormat::Discord => "discord",
             ReceiverFormat::Telegram => "telegram",
             ReceiverFormat::Teams => "teams",
+            ReceiverFormat::Email { .. } => "email",
             ReceiverFormat::Ntfy { .. } => "ntfy",
             ReceiverFormat::Ping { .. } => "ping",
         }

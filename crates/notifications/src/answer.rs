@@ -102,7 +102,7 @@ fn status(receiver: &Receiver, response: &Response<Bytes>) -> StatusCode {
 }
 
 /// Returns the body of a response, unless it repeats any word of the address or of a secret, as error pages often do.
-fn quotable(receiver: &Receiver, body: &[u8]) -> Option<String> {
+pub(super) fn quotable(receiver: &Receiver, body: &[u8]) -> Option<String> {
     const MAX_QUOTED_BYTES: usize = 200;
     let secret = match &receiver.format {
         ReceiverFormat::Webhook { signing_secret } => Some(signing_secret),
@@ -111,6 +111,7 @@ fn quotable(receiver: &Receiver, body: &[u8]) -> Option<String> {
         | ReceiverFormat::Discord
         | ReceiverFormat::Telegram
         | ReceiverFormat::Teams
+        | ReceiverFormat::Email { .. }
         | ReceiverFormat::Ping { .. } => None,
     };
     let body = std::str::from_utf8(body).ok().filter(|body| body.len() <= MAX_QUOTED_BYTES)?;

@@ -82,6 +82,7 @@ pub fn request(
             head = ntfy_headers(head, receiver, message);
             text::details(message, now, NTFY_MAX_BYTES, str::to_owned)
         }
+        ReceiverFormat::Email { .. } => return Err(Invalid),
         ReceiverFormat::Ping { .. } => {
             head = head.method(Method::GET);
             String::new()

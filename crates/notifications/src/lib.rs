@@ -4,6 +4,7 @@
 //! - [`delivery`]: the outbox of one receiver, and the time of the next attempt. Start reading there.
 //! - [`survey`]: the problems and deploys of one moment. `plan`: which message is due.
 //! - [`formats`]: the request for each kind of receiver. `text`: its words. [`answer`]: the meaning of the response.
+//! - [`mail`]: the same for e-mail.
 
 pub mod delivery;
 mod plan;
@@ -13,4 +14,5 @@ pub mod answer;
 #[cfg(test)]
 mod examples;
 pub mod formats;
+pub mod mail;
 mod text;

@@ -6,7 +6,7 @@ use crate::{
     table,
     v1::{
         self,
-        receiver_format::{Kind, Ntfy, Plain, Webhook},
+        receiver_format::{Email, Kind, Ntfy, Plain, Webhook},
     },
 };
 
@@ -41,6 +41,7 @@ table::oneofs! {
         Discord => Discord(Plain),
         Telegram => Telegram(Plain),
         Teams => Teams(Plain),
+        Email { from: same, to: same } => Email(Email),
         Ntfy { token: optional_newtype(SecretText) } => Ntfy(Ntfy),
         Ping { every: newtype(Millis) } => PingEveryMs,
     }

@@ -22,12 +22,12 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection, HttpConnector},
     rt::TokioIo,
 };
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     time::timeout,
 };
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::Service;
 
 use crate::{
@@ -175,7 +175,7 @@ impl Connector {
         Ok(Channel { stream: TokioIo::new(stream), sends_to_proxy })
     }
 
-    async fn tcp(&self, uri: &Uri) -> Result<tokio::net::TcpStream, ConnectError> {
+    pub(crate) async fn tcp(&self, uri: &Uri) -> Result<tokio::net::TcpStream, ConnectError> {
         if let Some(filter) = &self.filter {
             return filter.connect(uri, self.limit).await;
         }
@@ -185,13 +185,25 @@ impl Connector {
     }
 
     async fn encrypt(&self, stream: Box<dyn Stream>, uri: &Uri) -> Result<Box<dyn Stream>, ConnectError> {
-        let host = origin::host(uri).to_owned();
-        let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::HostName(host))?;
-        match TlsConnector::from(self.authorities.config()).connect(name, stream).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(explain(error)),
-        }
+        Ok(Box::new(handshake(self.authorities.config(), stream, uri).await?))
     }
+
+    /// Returns the TLS configuration without the offer of HTTP, which servers of other protocols may refuse.
+    pub(crate) fn config_without_alpn(&self) -> Arc<ClientConfig> {
+        let mut config = ClientConfig::clone(&self.authorities.config());
+        config.alpn_protocols.clear();
+        Arc::new(config)
+    }
+}
+
+pub(crate) async fn handshake<S: Stream>(
+    config: Arc<ClientConfig>,
+    stream: S,
+    uri: &Uri,
+) -> Result<TlsStream<S>, ConnectError> {
+    let host = origin::host(uri).to_owned();
+    let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::HostName(host))?;
+    TlsConnector::from(config).connect(name, stream).await.map_err(explain)
 }
 
 fn explain(error: io::Error) -> ConnectError {

@@ -1,10 +1,11 @@
 //! Requests to other servers than registries, with the same CAs, proxies and time limits.
 
 use bytes::Bytes;
-use hyper::{Request, Response};
-use tokio::time::timeout;
+use hyper::{Request, Response, Uri};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::client::TlsStream;
 
-use crate::{Config, ConfigError, Problem, body, transport::Transport};
+use crate::{Config, ConfigError, ConnectError, Problem, body, connect::handshake, transport::Transport};
 
 /// A client of HTTP/1.1. It follows no redirects, and knows neither logins nor mirrors.
 #[derive(Debug)]
@@ -23,6 +24,16 @@ impl Http {
         let limit = self.0.timeouts.stall;
         let body = timeout(limit, body::collect(body, max_bytes, limit)).await;
         Ok(Response::from_parts(head, body.map_err(|_| Problem::Stalled(limit))??))
+    }
+
+    /// Connects for another protocol than HTTP: within the address filter, but without a proxy. The URI needs a port.
+    pub async fn connect(&self, uri: &Uri) -> Result<TcpStream, ConnectError> {
+        self.0.connector.tcp(uri).await
+    }
+
+    /// Starts TLS on such a connection. The caller limits the time.
+    pub async fn encrypt(&self, stream: TcpStream, uri: &Uri) -> Result<TlsStream<TcpStream>, ConnectError> {
+        handshake(self.0.connector.config_without_alpn(), stream, uri).await
     }
 
     /// Like [`Http::send`], for large responses: the body may take any time while it makes progress.

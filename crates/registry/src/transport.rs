@@ -40,7 +40,7 @@ const USER_AGENT_VALUE: HeaderValue = HeaderValue::from_static(concat!("wharf/",
 
 pub(crate) struct Transport {
     client: Client<Connector, Full<Bytes>>,
-    connector: Connector,
+    pub(crate) connector: Connector,
     proxies: Arc<Proxies>,
     pub(crate) timeouts: Timeouts,
 }

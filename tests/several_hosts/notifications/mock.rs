@@ -34,6 +34,10 @@ pub struct Seen {
     pub webhooks: Vec<(String, Value)>,
     pub slack: Vec<String>,
     pub discord: Vec<String>,
+    pub telegram: Vec<String>,
+    pub teams: Vec<String>,
+    /// Whether Teams has answered its first request, with an error in a 200.
+    has_teams_throttled: bool,
     /// The time of the 429 with which Slack answers the first request.
     throttled_at: Option<Instant>,
     pub hanging: usize,
@@ -67,9 +71,10 @@ impl Mock {
         mock
     }
 
-    /// `kind` is `webhook`, `slack`, `discord`, `ping`, `ntfy`, which never answers, or `gone`, which refuses.
+    /// `kind` is a format of HTTP receivers, of which `ntfy` never answers, or `gone`, which refuses.
     pub fn address(&self, kind: &str) -> String {
-        format!("http://{}/{kind}/{SECRET_PATH}", self.listener.local_addr().expect("its address"))
+        let method = if kind == "telegram" { "/sendMessage?chat_id=-7" } else { "" };
+        format!("http://{}/{kind}/{SECRET_PATH}{method}", self.listener.local_addr().expect("its address"))
     }
 
     pub fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -99,6 +104,14 @@ fn serve(mut stream: &TcpStream, seen: &Mutex<Seen>) -> io::Result<()> {
         Some("200 OK")
     } else if is("POST /discord") {
         discord(&request, &mut lock(seen))
+    } else if is("POST /telegram") {
+        telegram(&request, &mut lock(seen))
+    } else if is("POST /teams") {
+        if !std::mem::replace(&mut lock(seen).has_teams_throttled, true) {
+            let body = "Microsoft Teams endpoint returned HTTP error 429";
+            return write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        }
+        teams(&request, &mut lock(seen))
     } else if is("POST /gone") {
         Some("410 Gone")
     } else if is("POST /ntfy") {
@@ -194,5 +207,36 @@ fn discord(request: &Request, seen: &mut Seen) -> Option<&'static str> {
     (is_safe && request.headers.contains_key("user-agent")).then(|| {
         seen.discord.push(content.to_owned());
         "200 OK"
+    })
+}
+
+/// Telegram refuses a text with unknown tags, or with more than 4,096 characters.
+fn telegram(request: &Request, seen: &mut Seen) -> Option<&'static str> {
+    request.headers.get("content-type").filter(|kind| *kind == "application/x-www-form-urlencoded")?;
+    let form: BTreeMap<String, String> = serde_urlencoded::from_str(&request.body).ok()?;
+    let text = ["<b>", "</b>", "<pre>", "</pre>"]
+        .iter()
+        .fold(form.get("text")?.clone(), |text, tag| text.replace(tag, ""));
+    let is_valid = form.get("chat_id")? == "-7"
+        && form.get("parse_mode")? == "HTML"
+        && !text.contains(['<', '>'])
+        && (1..=4_096).contains(&text.chars().count());
+    (is_valid && request.line.contains("/sendMessage ")).then(|| {
+        seen.telegram.push(text);
+        "200 OK"
+    })
+}
+
+/// The trigger of a workflow checks the fields around the card.
+fn teams(request: &Request, seen: &mut Seen) -> Option<&'static str> {
+    let body = json(request)?;
+    let attachment = &body["attachments"][0];
+    let is_valid = body["type"] == "message"
+        && attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+        && attachment.get("contentUrl")?.is_null()
+        && attachment["content"]["type"] == "AdaptiveCard";
+    (is_valid && request.body.len() < 28_000).then(|| {
+        seen.teams.push(attachment["content"]["body"].to_string());
+        "202 Accepted"
     })
 }

@@ -43,6 +43,7 @@ pub enum Notify {
 Examples:
   wharf notify add ops
   wharf notify add team -n shop --deploys --address-file slack-url.txt
+  wharf notify add mail --from wharf@example.com --to ops@example.com
   printf %s \"$PING_URL\" | wharf notify add watchdog --every 1m"
 )]
 pub struct NewReceiver {
@@ -72,13 +73,19 @@ pub struct NewReceiver {
     /// Ping a watchdog at this interval. Implies --format ping, whose default interval is 1m
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     pub every: Option<Duration>,
+    /// Sender of e-mail
+    #[arg(long, value_name = "MAILBOX")]
+    pub from: Option<String>,
+    /// Recipient of e-mail; repeat it, or separate several with commas. Implies --format email
+    #[arg(long, value_name = "MAILBOX", value_delimiter = ',')]
+    pub to: Vec<String>,
     /// File with the access token for a protected topic of ntfy
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// File with the secret that signs a webhook. By default, a new webhook gets a random one, which is printed once
     #[arg(long, value_name = "FILE")]
     pub signing_secret_file: Option<PathBuf>,
-    /// PEM file with the private CA of the receiver's HTTPS server
+    /// PEM file with the private CA of the receiver's server
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
 }
@@ -95,6 +102,8 @@ pub enum Format {
     Telegram,
     /// The webhook of a workflow in Microsoft Teams
     Teams,
+    /// A mail server: `smtps://USER:PASSWORD@HOST`, or `smtp://` for STARTTLS
+    Email,
     /// A topic of ntfy
     Ntfy,
     /// No messages, but a periodic request, so that an outside service notices when the cluster is gone

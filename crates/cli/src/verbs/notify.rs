@@ -4,7 +4,10 @@ mod input;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Client, text::one_line, views};
-use model::{Millis, Name, Reach, Receiver, ReceiverFormat, ReceiverKey, SecretText, Timestamp};
+use model::{
+    FeatureLevel, Millis, Name, Reach, Receiver, ReceiverFormat, ReceiverKey, SecretText, Timestamp,
+    listing::first_few,
+};
 use proto::v1;
 
 use crate::{
@@ -94,10 +97,12 @@ async fn add(global: &Global, key: ReceiverKey, new: NewReceiver) -> Result<(), 
 }
 
 fn format_of(new: &NewReceiver, address: &SecretText) -> Result<ReceiverFormat, Failure> {
-    let format = new.format.or(new.every.map(|_| Format::Ping)).or_else(|| input::well_known(&address.0));
+    let implied = new.every.map(|_| Format::Ping).or(new.to.first().map(|_| Format::Email));
+    let format = new.format.or(implied).or_else(|| input::well_known(&address.0));
     let format = format.unwrap_or(if new.token_file.is_some() { Format::Ntfy } else { Format::Webhook });
     for (is_given, owner, message) in [
         (new.every.is_some(), Format::Ping, "--every needs the format ping"),
+        (new.from.is_some() || !new.to.is_empty(), Format::Email, "--from and --to need the format email"),
         (new.token_file.is_some(), Format::Ntfy, "--token-file needs the format ntfy"),
         (
             new.signing_secret_file.is_some(),
@@ -120,6 +125,13 @@ fn format_of(new: &NewReceiver, address: &SecretText) -> Result<ReceiverFormat, 
         Format::Discord => ReceiverFormat::Discord,
         Format::Telegram => ReceiverFormat::Telegram,
         Format::Teams => ReceiverFormat::Teams,
+        Format::Email => {
+            let from = new.from.clone().filter(|_| !new.to.is_empty()).ok_or_else(|| {
+                Failure::new("e-mail needs a sender and a recipient")
+                    .help("add --from wharf@example.com --to ops@example.com, with your addresses")
+            })?;
+            ReceiverFormat::Email { from, to: new.to.iter().map(|to| to.trim().to_owned()).collect() }
+        }
         Format::Ntfy => {
             let token = new.token_file.as_deref().map(|path| input::file(path, "token"));
             ReceiverFormat::Ntfy { token: token.transpose()? }
@@ -138,16 +150,23 @@ fn new_signing_secret() -> Result<SecretText, Failure> {
 }
 
 async fn is_webhook(client: &Client, key: &ReceiverKey) -> Result<bool, Failure> {
-    let request = v1::ListReceiversRequest { namespace: key.namespace.as_ref().map(Name::to_string) };
+    let request = list_request(key.namespace.as_ref());
     let listed = client.notifications().list_receivers(request).await?.into_inner().receivers;
     let mut known = listed.into_iter().filter_map(|one| Receiver::try_from(one.receiver?).ok());
     Ok(known.any(|one| one.key == *key && matches!(one.format, ReceiverFormat::Webhook { .. })))
 }
 
 async fn receivers(client: &Client, namespace: Option<&Name>) -> Result<Vec<views::Receiver>, Failure> {
-    let request = v1::ListReceiversRequest { namespace: namespace.map(Name::to_string) };
+    let request = list_request(namespace);
     let listed = client.notifications().list_receivers(request).await?.into_inner().receivers;
     Ok(listed.into_iter().map(views::receiver).collect::<Result<_, _>>()?)
+}
+
+fn list_request(namespace: Option<&Name>) -> v1::ListReceiversRequest {
+    v1::ListReceiversRequest {
+        namespace: namespace.map(Name::to_string),
+        client_level: FeatureLevel::NEWEST.0,
+    }
 }
 
 /// Adds advice for the administrator of a namespace who has not named it.
@@ -193,5 +212,7 @@ fn sends(receiver: &views::Receiver) -> String {
     }
     let is_all = receiver.severity == model::Severity::Warning.as_str();
     let problems = if is_all { "problems".to_owned() } else { format!("{} problems", receiver.severity) };
-    problems + if receiver.deploys { ", deploys" } else { "" }
+    let recipients =
+        if receiver.to.is_empty() { String::new() } else { format!(" to {}", first_few(&receiver.to, 2)) };
+    problems + if receiver.deploys { ", deploys" } else { "" } + &recipients
 }

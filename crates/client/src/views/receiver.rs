@@ -16,6 +16,9 @@ pub struct Receiver {
     pub format: &'static str,
     /// The interval of a periodic request.
     pub every_ms: Option<u64>,
+    /// The recipients of e-mail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub to: Vec<String>,
     /// The least severity of its problems.
     pub severity: &'static str,
     pub deploys: bool,
@@ -37,6 +40,7 @@ pub fn receiver(listed: Listed) -> Result<Receiver, Error> {
         namespace: receiver.key.namespace.map(|name| name.to_string()),
         format: receiver.format.as_str(),
         every_ms: if let ReceiverFormat::Ping { every } = receiver.format { Some(every.0) } else { None },
+        to: if let ReceiverFormat::Email { to, .. } = receiver.format { to } else { Vec::new() },
         severity: receiver.least_severity.as_str(),
         deploys: receiver.announces_deploys,
         previews: receiver.includes_previews,

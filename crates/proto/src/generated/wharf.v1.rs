@@ -4896,7 +4896,7 @@ pub struct Receiver {
     pub key: ::core::option::Option<ReceiverKey>,
     #[prost(message, optional, tag = "2")]
     pub format: ::core::option::Option<ReceiverFormat>,
-    /// An HTTP or HTTPS URL, which is a secret.
+    /// An HTTP or HTTPS URL, or that of a mail server. It is a secret.
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
     #[prost(bool, tag = "4")]
@@ -4918,7 +4918,7 @@ pub struct Receiver {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReceiverFormat {
-    #[prost(oneof = "receiver_format::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "receiver_format::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 50")]
     pub kind: ::core::option::Option<receiver_format::Kind>,
 }
 /// Nested message and enum types in `ReceiverFormat`.
@@ -4930,6 +4930,13 @@ pub mod receiver_format {
     pub struct Webhook {
         #[prost(string, tag = "1")]
         pub signing_secret: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Email {
+        #[prost(string, tag = "1")]
+        pub from: ::prost::alloc::string::String,
+        #[prost(string, repeated, tag = "2")]
+        pub to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
@@ -4953,6 +4960,8 @@ pub mod receiver_format {
         Telegram(Plain),
         #[prost(message, tag = "7")]
         Teams(Plain),
+        #[prost(message, tag = "50")]
+        Email(Email),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4971,6 +4980,9 @@ pub struct ListReceiversRequest {
     /// Absent: all receivers that the caller may manage.
     #[prost(string, optional, tag = "1")]
     pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+    /// The feature level of the client. Formats above it are listed as webhooks.
+    #[prost(uint32, tag = "50")]
+    pub client_level: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListReceiversResponse {
@@ -5009,7 +5021,7 @@ pub struct TestReceiverRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TestReceiverResponse {
-    /// The HTTP status with its reason, and for administrators of the cluster the beginning of the body.
+    /// The HTTP or SMTP status with its reason, and for administrators of the cluster the beginning of the body.
     #[prost(string, tag = "1")]
     pub answer: ::prost::alloc::string::String,
 }

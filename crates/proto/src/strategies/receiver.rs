@@ -17,6 +17,7 @@ fn format() -> impl Strategy<Value = ReceiverFormat> {
         Just(ReceiverFormat::Discord),
         Just(ReceiverFormat::Telegram),
         Just(ReceiverFormat::Teams),
+        (text(), text()).prop_map(|(from, to)| ReceiverFormat::Email { from, to: vec![to] }),
         option::of(text()).prop_map(|token| ReceiverFormat::Ntfy { token: token.map(SecretText) }),
         any::<u64>().prop_map(|every| ReceiverFormat::Ping { every: Millis(every) }),
     ]

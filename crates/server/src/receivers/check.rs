@@ -3,6 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hyper::Uri;
 use model::{Millis, Reach, Receiver, ReceiverFormat, Severity};
+use notifications::mail::{self, InvalidServer, Server};
 use store::State;
 
 use super::reach;
@@ -10,6 +11,7 @@ use super::reach;
 const MAX_URL_BYTES: usize = 2 << 10;
 const MAX_CA_BYTES: usize = 32 << 10;
 const MAX_TOKEN_BYTES: usize = 1 << 10;
+const MAX_RECIPIENTS: usize = 20;
 const MAX_INTERVAL: Millis = Millis::from_secs(24 * 3_600);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +32,12 @@ pub(super) enum Invalid {
         "the address of Telegram must look like https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT"
     )]
     Chat,
+    #[error(transparent)]
+    MailServer(#[from] InvalidServer),
+    #[error("--from must be one plain address in ASCII, such as wharf@example.com")]
+    Sender,
+    #[error("--to must be 1 to {MAX_RECIPIENTS} plain addresses in ASCII, such as ops@example.com")]
+    Recipients,
     #[error("the token must have 1 to {MAX_TOKEN_BYTES} ASCII characters without spaces")]
     Token,
     #[error(
@@ -54,7 +62,13 @@ pub(super) enum Invalid {
 }
 
 pub(super) fn check(state: &State, receiver: &Receiver) -> Result<(), Invalid> {
-    let address = url(&receiver.address.0).ok_or(Invalid::Address)?;
+    let address = match receiver.format {
+        ReceiverFormat::Email { .. } if is_word(&receiver.address.0, MAX_URL_BYTES) => {
+            Server::parse(&receiver.address)?.uri
+        }
+        ReceiverFormat::Email { .. } => return Err(InvalidServer::Form.into()),
+        _ => url(&receiver.address.0).ok_or(Invalid::Address)?,
+    };
     // Only an early answer for the obvious case. The client checks each connection.
     let literal = address.host().unwrap_or_default().trim_matches(['[', ']']).parse();
     if receiver.reach == Reach::Public
@@ -87,6 +101,11 @@ fn check_format(receiver: &Receiver, address: &Uri) -> Result<(), Invalid> {
             let mut parameters = address.query().unwrap_or_default().split('&');
             let has_chat = parameters.any(|it| it.strip_prefix("chat_id=").is_some_and(|id| !id.is_empty()));
             require(has_chat && address.path().ends_with("/sendMessage"), Invalid::Chat)
+        }
+        ReceiverFormat::Email { from, to } => {
+            require(mail::is_mailbox(from), Invalid::Sender)?;
+            let are_valid = to.iter().all(|mailbox| mail::is_mailbox(mailbox));
+            require(are_valid && (1..=MAX_RECIPIENTS).contains(&to.len()), Invalid::Recipients)
         }
         ReceiverFormat::Webhook { signing_secret } => {
             let key = signing_secret.0.strip_prefix("whsec_").and_then(|text| STANDARD.decode(text).ok());
@@ -155,6 +174,20 @@ mod tests {
             ("http://chat.test@[::1]:80/a", Some(Invalid::NotPublic)),
         ] {
             assert_eq!(check_with(|it| it.address.0 = address.to_owned()), expected, "{address}");
+        }
+    }
+
+    #[test]
+    fn refuses_mail_that_cannot_or_must_not_be_sent() {
+        for (address, from, to, expected) in [
+            ("smtps://a:b@mail.test", "a@a.test", "b@b.test", None),
+            ("smtps://a:b@10.0.0.1", "a@a.test", "b@b.test", Some(Invalid::NotPublic)),
+            ("https://mail.test", "a@a.test", "b@b.test", Some(InvalidServer::Form.into())),
+            ("smtp://mail.test", "a@a.test\r\nBcc: c@c.test", "b@b.test", Some(Invalid::Sender)),
+            ("smtp://mail.test", "a@a.test", "b@b.test>\r\nRSET", Some(Invalid::Recipients)),
+        ] {
+            let format = ReceiverFormat::Email { from: from.to_owned(), to: vec![to.to_owned()] };
+            assert_eq!(check_with(|it| (it.format, it.address.0) = (format, address.to_owned())), expected);
         }
     }
 

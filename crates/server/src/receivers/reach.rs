@@ -1,4 +1,4 @@
-//! The HTTP client for a receiver, and the addresses to which it may connect.
+//! The client for a receiver, and the addresses to which it may connect.
 //!
 //! An administrator of a namespace chooses the address of a receiver, and the leader sends requests to it. These must
 //! not reach anything that trusts the servers for their place in the network.

@@ -74,6 +74,9 @@ fn word(input: impl Read, source: &str, what: &str) -> Result<SecretText, Failur
 
 /// Returns the format that a well-known service expects at an address.
 pub(super) fn well_known(address: &str) -> Option<Format> {
+    if address.starts_with("smtp") {
+        return Some(Format::Email);
+    }
     let url = registry::parse_url(address)?;
     let host = url.host()?.to_ascii_lowercase();
     let is_at = |domain: &str| model::is_in_domain(&host, domain);
@@ -154,6 +157,7 @@ mod tests {
             ("https://api.telegram.org/bot1:a/sendMessage?chat_id=2", Some(Format::Telegram)),
             ("https://hc-ping.com/a", Some(Format::Ping)),
             ("https://notdiscord.com/hooks.slack.com", None),
+            ("smtps://a:b@mail.test", Some(Format::Email)),
             ("text", None),
         ] {
             assert_eq!(well_known(address), expected, "{address}");

@@ -3,14 +3,15 @@
 use std::time::{Duration, SystemTime};
 
 use hyper::header::RETRY_AFTER;
-use model::{Notification, Receiver};
+use model::{Notification, Receiver, ReceiverFormat};
 use notifications::{
     answer::{Cause, Failure, judge},
     formats,
 };
-use registry::{ConnectError, Problem};
+use registry::{ConnectError, Http, Problem};
 use store::State;
 
+use super::smtp::Mail;
 use crate::{clock, receivers::reach};
 
 /// The limit for a whole attempt. The Standard Webhooks specification recommends 15 to 30 seconds.
@@ -18,28 +19,37 @@ const DEADLINE: Duration = Duration::from_secs(15);
 /// The limit of a response, which may be a whole web page.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
+pub(super) const INCOMPLETE: &str = "the connection ended without a complete answer";
+
 /// Returns the answer of the receiver in words. Follows no redirects.
 pub(super) async fn attempt(
     state: State,
     receiver: &Receiver,
     message: &Notification,
 ) -> Result<String, Failure> {
-    let refused = |reason: String| Failure::new(Cause::Refused, reason);
-    let request =
-        formats::request(receiver, message, clock::wall()).map_err(|invalid| refused(invalid.to_string()))?;
-    let http = reach::client(&state, receiver).map_err(refused)?;
+    let http = reach::client(&state, receiver).map_err(|reason| Failure::new(Cause::Refused, reason))?;
     drop(state);
-    match tokio::time::timeout(DEADLINE, http.send(request, MAX_BODY_BYTES)).await {
-        Ok(Ok(response)) => {
-            let stated = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-            judge(receiver, &response, stated.and_then(|stated| retry_after(stated, SystemTime::now())))
+    let sent = async {
+        match &receiver.format {
+            ReceiverFormat::Email { from, to } => Mail { receiver, from, to, message }.send(&http).await,
+            _ => request(&http, receiver, message).await,
         }
-        Ok(Err(problem)) => Err(unanswered(&problem)),
-        Err(_) => Err(Failure::new(
-            Cause::Unavailable(None),
-            format!("it did not answer within {} s", DEADLINE.as_secs()),
-        )),
-    }
+    };
+    tokio::time::timeout(DEADLINE, sent).await.unwrap_or_else(|_| {
+        let reason = format!("it did not answer within {} s", DEADLINE.as_secs());
+        Err(Failure::new(Cause::Unavailable(None), reason))
+    })
+}
+
+async fn request(http: &Http, receiver: &Receiver, message: &Notification) -> Result<String, Failure> {
+    let request = formats::request(receiver, message, clock::wall())
+        .map_err(|invalid| Failure::new(Cause::Refused, invalid.to_string()))?;
+    let response = http.send(request, MAX_BODY_BYTES).await.map_err(|problem| match problem {
+        Problem::Connect { source, .. } => unconnected(&source),
+        _ => Failure::new(Cause::Unavailable(None), INCOMPLETE),
+    })?;
+    let stated = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    judge(receiver, &response, stated.and_then(|stated| retry_after(stated, SystemTime::now())))
 }
 
 /// Returns the pause in the value of a `Retry-After` header.
@@ -49,14 +59,11 @@ fn retry_after(stated: &str, now: SystemTime) -> Option<Duration> {
     seconds.or_else(|| registry::parse_retry_after(stated, now))
 }
 
-/// Describes a request without a response. The texts of the crate `registry` name the host, and options of agents.
-fn unanswered(problem: &Problem) -> Failure {
+/// Describes a failed connection. The texts of the crate `registry` name the host, and options of agents.
+pub(super) fn unconnected(error: &ConnectError) -> Failure {
     let unavailable = |reason: &str| Failure::new(Cause::Unavailable(None), reason);
     let refused = |reason: &str| Failure::new(Cause::Refused, reason);
-    let Problem::Connect { source, .. } = problem else {
-        return unavailable("the connection ended without a complete answer");
-    };
-    match &**source {
+    match error {
         ConnectError::Timeout(_) => unavailable("its host does not answer"),
         ConnectError::Tcp { source, .. } => {
             let first: &dyn std::error::Error = &**source;

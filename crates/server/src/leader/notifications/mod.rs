@@ -1,6 +1,7 @@
 //! Tells receivers about problems and deploys, while this server leads.
 //!
-//! `courier` is the task of one receiver, and `attempt` is one request. The crate `notifications` decides what they send.
+//! `courier` is the task of one receiver, `attempt` is one request, and `smtp` one e-mail. The crate `notifications`
+//! decides what they send.
 //!
 //! Invariants:
 //! - A message is stored before it is sent, and removed after it was accepted. So it arrives at least once, with the
@@ -13,6 +14,7 @@
 mod courier;
 
 mod attempt;
+mod smtp;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
