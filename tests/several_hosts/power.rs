@@ -2,9 +2,11 @@
 
 use std::{fs, time::Duration};
 
+use rustix::process::Signal;
 use tests::{
     Hosts,
     busybox::{busybox_archive, busybox_service},
+    cluster::signal,
     http,
     project::Project,
     wait_for,
@@ -47,10 +49,20 @@ fn service_returns_with_its_data_after_one_host_and_after_all_hosts_lose_power()
     assert_ne!(boot_id(), first_boot);
     wait_for_rows(2);
 
+    // The agents cannot tell this from an hour without power.
+    for host in hosts.all() {
+        signal(hosts.agent(host), Signal::STOP);
+        hosts.host(host).sh("touch -c -d '1 hour ago' /var/lib/wharf/agent/alive; sync -f /var/lib/wharf");
+    }
     hosts.all().for_each(|host| hosts.host(host).lose_power());
     hosts.all().for_each(|host| hosts.host(host).boot());
     wait_for_rows(3);
     hosts.wait_until_up();
+    let timeline = wait_for("the outage in the timeline", SOON, || {
+        let timeline = hosts.cluster.ok(&["events", "-A", "--timeline"]);
+        if timeline.contains("all hosts were down: for 1h") { Ok(timeline) } else { Err(timeline) }
+    });
+    assert!(timeline.matches("has booted").count() >= 3 && !timeline.contains("crash loop"), "{timeline}");
     hosts.cluster.ok(&["rollout", "restart", "db", "--wait"]);
     wait_for_rows(4);
     hosts.end();

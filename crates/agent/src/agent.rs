@@ -114,6 +114,7 @@ pub async fn run(
     tokio::spawn(paths::test_periodically(host.clone(), balancer.subscribe()));
     resolver::spawn(&host.names, subnet.gateway(), kept_sockets);
     ipv6_ports::spawn(balancer.subscribe());
+    tokio::spawn(crate::state::boot::record_life(host.config.alive_path()));
     tokio::spawn(firewalls::keep_open(host.clone()));
     tokio::spawn(garbage::collect_periodically(host.clone(), event_sender.clone()));
     tokio::spawn(history::record_periodically(

@@ -105,6 +105,11 @@ impl Config {
         self.data_dir.join("peer-paths.json")
     }
 
+    /// Its modification time says when an agent last ran.
+    pub(crate) fn alive_path(&self) -> PathBuf {
+        self.data_dir.join("alive")
+    }
+
     pub(crate) fn identity_path(&self) -> PathBuf {
         self.data_dir.join(identity::FILE)
     }

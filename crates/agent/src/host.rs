@@ -71,7 +71,10 @@ use self::addresses::{OwnAddresses, PeerPaths};
 use crate::{
     config::Config,
     counters::Counters,
-    state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
+    state::{
+        boot::Boot, clock::Clock, settled_time::SettledTime, value_store::ValueStore,
+        volume_inventory::Inventory,
+    },
     tasks::blocking,
 };
 
@@ -113,6 +116,8 @@ pub(crate) struct Host {
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
     pub(crate) clock: Clock,
+    /// Set in the first agent after a boot. Only the session uses it.
+    pub(crate) boot: Option<Boot>,
     pub(crate) network: Arc<Network>,
     pub(crate) tunnel_keys: Arc<TunnelKeys>,
     pub(crate) addresses: Arc<watch::Sender<OwnAddresses>>,
@@ -266,6 +271,7 @@ impl Host {
             users,
             restrictions: Arc::default(),
             settled_time: Default::default(),
+            boot: None,
             counters: Default::default(),
             service_routes: Arc::default(),
             state,

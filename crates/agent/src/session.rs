@@ -505,6 +505,9 @@ impl Session {
         let overdue_certificate = self.endpoints.tls().and_then(|tls| tls.validity.borrow().overdue_end(now));
         let mut health = model::NodeHealth { overdue_certificate, ..self.host.health() };
         (health.symptoms.clock, health.symptoms.leaderless_for) = (Some(now), self.leaderless_for.flatten());
+        if let Some(boot) = &self.host.boot {
+            (health.symptoms.booted_ago, health.symptoms.off_for) = (Some(boot.ago()), boot.off_for());
+        }
         health.symptoms.facts = Some(self.facts());
         health.symptoms.changes = std::mem::take(&mut self.host.symptoms.lock().changes);
         Some(Usage { obstacle: self.host.network_problem(), health, ..used })
@@ -514,6 +517,9 @@ impl Session {
     fn store_lease(&mut self, until: Timestamp) -> Result<(), SessionEnd> {
         let previous = self.leased_at.replace(std::time::Instant::now());
         self.leaderless_for.get_or_insert(previous.map(|at| at.elapsed().into()));
+        if let Some(boot) = &mut self.host.boot {
+            boot.note_lease();
+        }
         match self.lease.renew(until) {
             Ok(()) => self.tell_core(Event::LeaseRenewed { until }),
             Err(error) => {

@@ -15,6 +15,7 @@ use crate::{
     host::{self, Host},
     session::ServerEndpoints,
     state::{
+        boot::Boot,
         clock::{self, Clock},
         directory_file,
         identity::Identity,
@@ -71,8 +72,9 @@ pub(crate) fn recover(
     // A boot empties the folder of the clock.
     let has_booted = !path.exists() && config.directory_path().exists();
     let clock = Clock::open(&path, latest).map_err(|source| Error::Clock { path, source })?;
-    let host = Host::open(Arc::clone(&config), node, subnet, runtime, clock)?;
+    let mut host = Host::open(Arc::clone(&config), node, subnet, runtime, clock)?;
     if has_booted {
+        host.boot = Some(Boot::read(&config.alive_path()));
         host.note_change("has booted".to_owned());
     }
     let path = config.lease_path();

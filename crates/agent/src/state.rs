@@ -2,6 +2,7 @@
 //!
 //! Identity, ledger and directory survive a reboot of the host. Clock and lease are valid only until the next reboot.
 
+pub(crate) mod boot;
 pub(crate) mod clock;
 pub(crate) mod directory_file;
 pub(crate) mod identity;

@@ -89,6 +89,10 @@ pub struct Symptoms {
     pub clock: Option<Timestamp>,
     /// The time between the previous session of the agent and this one.
     pub leaderless_for: Option<Millis>,
+    /// The time since the agent has started, if it is the first one after a boot.
+    pub booted_ago: Option<Millis>,
+    /// The time for which no agent ran before that. Reported only until shortly after the agent has reached a leader.
+    pub off_for: Option<Millis>,
     pub facts: Option<HostFacts>,
     /// A boot or repairs since the last heartbeat, as texts for [`crate::EventKind::NodeChanged`].
     pub changes: Vec<String>,

@@ -160,6 +160,8 @@ kinds! {
     NoLeader = "no-leader", "No leader";
     /// The cluster had no leader until a moment ago.
     QuorumWasLost = "quorum-was-lost", "Quorum was lost";
+    /// All hosts were off until a moment ago.
+    ClusterWasDown = "cluster-was-down", "All hosts were down";
     QuorumAtRisk = "quorum-at-risk", "Quorum at risk";
     /// A server whose loss does not endanger the quorum.
     ServerLost = "server-lost", "Server lost";
@@ -213,6 +215,11 @@ kinds! {
 }
 
 impl ProblemKind {
+    /// Whether the end of a problem is announced. A report about the past only expires.
+    pub fn has_end(self) -> bool {
+        self != ProblemKind::ClusterWasDown
+    }
+
     /// Reads the result of [`ProblemKind::as_str`].
     pub fn named(name: &str) -> ProblemKind {
         ProblemKind::ALL.iter().copied().find(|kind| kind.as_str() == name).unwrap_or(ProblemKind::Other)

@@ -117,7 +117,11 @@ pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (
         outbox.deploys = Some(cursor.clone());
     }
     let deploys = facts.deploys.into_iter().map(|(_, notice)| notice);
+    let ended = ended.into_iter().filter(|notice| ProblemKind::named(&notice.kind).has_end());
     let mut notices: Vec<Notice> = begun.into_iter().chain(ended).chain(deploys).collect();
+    if notices.is_empty() {
+        return;
+    }
     let omitted = notices.len().saturating_sub(MAX_NOTICES_PER_MESSAGE) as u32;
     notices.truncate(MAX_NOTICES_PER_MESSAGE);
     outbox.queue.push(Notification { id, at, notices, omitted });

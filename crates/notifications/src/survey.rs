@@ -79,7 +79,9 @@ impl Survey {
         let state = &self.state;
         let is_deploy = receiver.announces_deploys && problem.kind == ProblemKind::RolloutFailed;
         let is_own = matches!(&problem.subject, Subject::Receiver(key) if *key == receiver.key);
-        if is_own || (problem.severity < receiver.least_severity && !is_deploy) {
+        let is_silence =
+            receiver.key.namespace.is_none() && self.findings.around_silence.contains(&problem.id());
+        if is_own || (problem.severity < receiver.least_severity && !is_deploy && !is_silence) {
             return Interest::Unwanted;
         }
         let fails_rollouts =
@@ -222,6 +224,20 @@ mod tests {
     use crate::examples::receiver;
 
     #[test]
+    fn a_receiver_of_critical_problems_learns_at_once_of_a_quorum_at_risk() {
+        let lost = |name: &str| {
+            let subject = Subject::Server(name.to_owned());
+            Problem::new(ProblemKind::ServerLost, Severity::Warning, subject, String::new(), String::new())
+        };
+        let (problems, around_silence) = (vec![lost("voter"), lost("learner")], [lost("voter").id()].into());
+        let findings = Arc::new(Findings { problems, is_complete: true, around_silence });
+        let survey = Survey::new(State::default(), Observations::default(), findings);
+        let receiver = Receiver { least_severity: Severity::Critical, ..receiver(ReceiverFormat::Slack) };
+        let interests = Vec::from_iter(survey.problems(&receiver).into_iter().map(|(_, interest)| interest));
+        assert_eq!(interests, [Interest::Wanted, Interest::Unwanted]);
+    }
+
+    #[test]
     fn the_receiver_of_a_namespace_learns_nothing_about_other_namespaces() {
         let (reason, command) = ("secret bank/key is missing".to_owned(), String::new());
         let failed = Problem {
@@ -236,7 +252,8 @@ mod tests {
                 command,
             )
         };
-        let findings = Arc::new(Findings { problems: vec![failed], is_complete: true });
+        let findings =
+            Arc::new(Findings { problems: vec![failed], is_complete: true, ..Findings::default() });
         let survey = Survey::new(State::default(), Observations::default(), findings);
         let told = |namespace: Option<&str>| {
             let mut receiver = receiver(ReceiverFormat::Slack);

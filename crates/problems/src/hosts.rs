@@ -13,7 +13,7 @@ use super::critical_if;
 
 /// The silence after which a host is a problem. A restart or a change of the leader takes less.
 pub const LOST_AFTER: Millis = Millis::from_secs(10);
-/// The time after which a quorum at risk is critical, because its loss could not be announced. A reboot takes less.
+/// The time after which a quorum at risk is critical. A reboot takes less.
 const TOLERATED_RISK: Millis = Millis::from_secs(600);
 /// The free space below which a disk counts as full.
 const FULL_DISK: Bytes = Bytes(128 << 20);

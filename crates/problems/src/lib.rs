@@ -24,7 +24,10 @@ mod tokens;
 mod volumes;
 mod workloads;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use manager::View;
 use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
@@ -53,6 +56,9 @@ pub struct Findings {
     pub problems: Vec<Problem>,
     /// `false` while problems may be missing from the list although they have not ended.
     pub is_complete: bool,
+    /// The ids of the warnings that also concern receivers of critical problems, because the outage itself silences the
+    /// cluster: a quorum at risk before it, and the report after it.
+    pub around_silence: BTreeSet<String>,
 }
 
 pub fn find(view: &View, facts: Facts) -> Findings {
@@ -64,7 +70,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .into_values()
         .chain(hosts::lost_servers(view, &silences, now))
         .chain(hosts::of_nodes(view))
-        .chain(symptoms::problems(view, now))
+        .chain(symptoms::problems(view, now, wall))
         .chain(of_volumes)
         .chain(of_workloads)
         .chain(requests::avoided_replicas(view, now))
@@ -81,7 +87,12 @@ pub fn find(view: &View, facts: Facts) -> Findings {
             .chain(backups::outdated_services(view))
             .chain(backups::lost_scripts(view)),
     );
-    Findings { problems: merged(all.into_iter()), is_complete: hosts::have_reported(view, now) }
+    let silences = [ProblemKind::QuorumAtRisk, ProblemKind::QuorumWasLost, ProblemKind::ClusterWasDown];
+    Findings {
+        around_silence: all.iter().filter(|it| silences.contains(&it.kind)).map(Problem::id).collect(),
+        problems: merged(all.into_iter()),
+        is_complete: hosts::have_reported(view, now),
+    }
 }
 
 /// Joins the problems with the same id, such as those of the node and the server of one host, and sorts them.

@@ -1,7 +1,8 @@
 //! The problem of a service whose replicas crash, run out of memory, or are not ready. A service has at most one.
 //!
 //! A crash loop lasts while the container runs between two crashes, so that it does not end and begin all the time. The
-//! new replicas of a rollout are left to it at first: it fails by itself if they do.
+//! new replicas of a rollout are left to it at first: it fails by itself if they do. After a boot, programs may exit
+//! until their dependencies have started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,8 @@ const OOM_NOTICE: Millis = Millis::from_secs(900);
 const STARTED: Millis = Millis::from_secs(5);
 /// The time for which a new replica may exit repeatedly. Its rollout fails earlier, unless other services are starting.
 const TOLERATED_EXITS: Millis = Millis::from_secs(30);
+/// The time after a boot in which programs may exit repeatedly. A database may have to recover first.
+const BOOT: Millis = Millis::from_secs(120);
 /// The time for which a node may report obstacles to the start of a replica.
 const PREPARATION: Millis = Millis::from_secs(10);
 
@@ -47,7 +50,11 @@ pub(super) fn recently_replaced(view: &View, now: Timestamp) -> BTreeMap<&Servic
     let (mut exited, mut replaced) = (BTreeSet::new(), BTreeMap::new());
     for event in recent.into_iter().rev() {
         match (&event.service, &event.kind) {
-            (_, EventKind::ContainerExited { replica, stop: None, .. }) => drop(exited.insert(replica)),
+            (_, EventKind::ContainerExited { replica, stop: None, exit, .. })
+                if exit.cause != ExitCause::Unknown =>
+            {
+                exited.insert(replica);
+            }
             (Some(key), EventKind::ReplicaFailed { replica, .. })
                 if exited.contains(replica) && now.since(event.at) < RECOVERY =>
             {
@@ -140,8 +147,11 @@ impl Workload<'_> {
     fn trouble(&self, replica: &Replica, seen: &Observed) -> Option<Trouble> {
         let detail = || seen.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
         let out = |kind, words, since| Some(Trouble { kind, words, since, is_out: true, is_in_logs: false });
+        let boot_ends = self.last_boot(replica).map(|at| at + BOOT);
         if seen.phase <= Phase::Preparing {
-            let is_stuck = seen.message.is_some() && self.has_lasted(replica.placed_at?, PREPARATION);
+            let is_stuck = seen.message.is_some()
+                && self.has_lasted(replica.placed_at?, PREPARATION)
+                && self.boot_of(replica).is_none_or(|at| self.has_lasted(at, PREPARATION));
             return out(ProblemKind::NotReady, format!("cannot start{}", detail()), replica.placed_at)
                 .filter(|_| is_stuck);
         }
@@ -151,7 +161,7 @@ impl Workload<'_> {
         if replica.run.is_some() || is_new && is_starting {
             return None;
         }
-        let crashes = seen.containers.iter().filter_map(|container| self.crash(seen, container));
+        let crashes = seen.containers.iter().filter_map(|container| self.crash(seen, container, boot_ends));
         let unready = match seen.phase {
             _ if is_new => None,
             Phase::Failed => out(ProblemKind::NotReady, format!("has failed{}", detail()), None),
@@ -207,7 +217,23 @@ impl Workload<'_> {
         seen.ready_since.is_none() && changes.max().is_some_and(|last| self.now.since(last) >= limit)
     }
 
-    fn crash(&self, seen: &Observed, container: &ContainerObserved) -> Option<Trouble> {
+    fn boot_of(&self, replica: &Replica) -> Option<Timestamp> {
+        self.view.observed.node(replica.node?)?.booted_at
+    }
+
+    /// Returns the last boot of the node of a replica, or of a node with one of its dependencies.
+    fn last_boot(&self, replica: &Replica) -> Option<Timestamp> {
+        let of_dependency = |key| self.view.state.replicas_of(&key).filter_map(|it| self.boot_of(it)).max();
+        self.service.dependencies().map(of_dependency).chain([self.boot_of(replica)]).max()?
+    }
+
+    /// The end of a run that began before `boot_ends` is no sign of a loop. A real one continues with later runs.
+    fn crash(
+        &self,
+        seen: &Observed,
+        container: &ContainerObserved,
+        boot_ends: Option<Timestamp>,
+    ) -> Option<Trouble> {
         // The cause is unknown after a restart of the host.
         let exit = container.last_exit.as_ref().filter(|exit| exit.cause != ExitCause::Unknown)?;
         let (exits, is_out) = match container.state {
@@ -223,6 +249,12 @@ impl Workload<'_> {
                 (container.restarts, is_loop && !self.has_started_after_all(seen))
             }
         };
+        let is_excused = boot_ends.is_some_and(|end| match container.state {
+            ContainerState::Ended => false,
+            ContainerState::BackingOff { .. } => self.now < end,
+            ContainerState::Waiting | ContainerState::Running { .. } => exit.at < end + exit.ran_for,
+        });
+        let is_out = is_out && !is_excused;
         let kind = match exit.cause {
             ExitCause::OutOfMemory { .. } if is_out || self.now.since(exit.at) < OOM_NOTICE => {
                 ProblemKind::OutOfMemory

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    EventKind, FailingRoute, Millis, Mode, Name, Problem, ProblemKind, ProblemLogs, Protocol, Rise, RiseOf,
+    EventKind, FailingRoute, Millis, Mode, Node, Problem, ProblemKind, ProblemLogs, Protocol, Rise, RiseOf,
     RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ReportedRise;
@@ -31,7 +31,7 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
                 .or_else(|| stopped(service, route))
                 .or_else(|| unusual(view, service, route, now))
         };
-        let of_ports = published(service, &failing_ports).filter(|_| service.halt().is_none());
+        let of_ports = published(view, service, &failing_ports, now).filter(|_| service.halt().is_none());
         for problem in service.spec.routes.iter().filter_map(of_route).chain(of_ports) {
             let explains = |it: &&mut Problem| match &it.subject {
                 _ if it.severity < Severity::Critical || problem.kind == ProblemKind::RequestsSlow => false,
@@ -96,17 +96,24 @@ pub(super) fn avoided_replicas(view: &View, now: Timestamp) -> impl Iterator<Ite
 }
 
 /// Returns each port whose test fails, with its nodes.
-fn failing_ports(view: &View) -> BTreeMap<u16, Vec<&Name>> {
+fn failing_ports(view: &View) -> BTreeMap<u16, Vec<&Node>> {
     let mut ports: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (node, symptoms) in symptoms::reports(view) {
-        symptoms.failing_ports.iter().for_each(|port| ports.entry(*port).or_default().push(&node.info.name));
+        symptoms.failing_ports.iter().for_each(|port| ports.entry(*port).or_default().push(node));
     }
     ports
 }
 
-fn published(service: &Service, failing: &BTreeMap<u16, Vec<&Name>>) -> Option<Problem> {
+fn published(
+    view: &View,
+    service: &Service,
+    failing: &BTreeMap<u16, Vec<&Node>>,
+    now: Timestamp,
+) -> Option<Problem> {
     let mut ports = service.spec.template.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     let (port, nodes) = ports.find_map(|port| failing.get_key_value(&port.publish?))?;
+    let recent = nodes.iter().filter(|node| !symptoms::is_stale(view, node.info.id, &service.key, now));
+    let nodes = Some(Vec::from_iter(recent.map(|node| &node.info.name))).filter(|nodes| !nodes.is_empty())?;
     let reason = format!("connections to its published port {port} get no answer on {}", first_few(nodes, 5));
     let (subject, command) =
         (Subject::Service(service.key.clone()), format!("wharf describe {}", service.key));

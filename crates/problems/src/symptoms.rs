@@ -1,28 +1,33 @@
-//! The problems that nodes find with their own tests: broken paths, overload, wrong clocks and a time without a leader.
+//! The problems that nodes find with their own tests: broken paths, overload, wrong clocks, and times without a leader
+//! or without power.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    Millis, Node, NodeId, Pressure, Problem, ProblemKind, ServiceSpec, Severity, Subject, Symptoms,
-    Timestamp, listing::first_few, reserved_ports, waiting::roughly,
+    Millis, Node, NodeId, Pressure, Problem, ProblemKind, ServiceKey, ServiceSpec, Severity, Subject,
+    Symptoms, Timestamp, listing::first_few, reserved_ports, schedule::utc, waiting::roughly,
 };
 
-use crate::{hosts::of_node, routes::failed_proxy};
+use crate::{
+    hosts::{have_reported, of_node},
+    routes::failed_proxy,
+};
 
 /// The smallest difference of a clock that is a problem.
 const WRONG_CLOCK_S: u64 = 30;
 
-/// The shortest time without a leader that is reported. An election or a restart takes less.
+/// The shortest time without a leader or without any host that is reported. An election or a restart takes less.
 const LEADERLESS: Millis = Millis::from_secs(30);
 
 /// The time for which that is a problem afterwards, so that receivers learn of it.
 const LEADERLESS_NOTICE: Millis = Millis::from_secs(60);
 
-/// The time in which a node that has connected may still be starting its network.
+/// The time in which a node that has connected may still be starting its network, and in which results of tests can be
+/// from before that.
 const STARTING: Millis = Millis::from_secs(10);
 
-pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
+pub(super) fn problems(view: &View, now: Timestamp, wall: Timestamp) -> Vec<Problem> {
     let mut problems = unreachable(view, now);
     let listeners = &view.state.routing().settings().listeners;
     for (node, symptoms) in reports(view) {
@@ -30,6 +35,9 @@ pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
         problems.extend(
             pressures.into_iter().filter_map(|(what, it)| Some(overloaded(node, what, it.as_ref()?))),
         );
+        if !is_up(view, node.info.id, now) {
+            continue;
+        }
         problems.extend(closed_from_outside(view, node, symptoms, now));
         let (failing, open): (Vec<_>, Vec<_>) = [listeners.http_port, listeners.https_port]
             .into_iter()
@@ -49,6 +57,7 @@ pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
         .chain(unencrypted(view, now))
         .chain(wrong_clocks(view))
         .chain(was_leaderless(view, now))
+        .chain(was_down(view, now, wall))
         .collect()
 }
 
@@ -56,6 +65,12 @@ pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
 pub(super) fn reports(view: &View) -> impl Iterator<Item = (&Node, &Symptoms)> {
     let ready = view.state.nodes().filter(|node| view.observed.is_ready(node.info.id));
     ready.filter_map(|node| Some((&**node, view.observed.symptoms(node.info.id)?)))
+}
+
+/// Whether the failed test of a published port on a node can be from before it, or a node with the service, returned.
+pub(super) fn is_stale(view: &View, tester: NodeId, service: &ServiceKey, now: Timestamp) -> bool {
+    let mut nodes = view.state.replicas_of(service).filter_map(|replica| replica.node).chain([tester]);
+    nodes.any(|node| view.observed.is_ready(node) && !is_up(view, node, now))
 }
 
 fn is_up(view: &View, node: NodeId, now: Timestamp) -> bool {
@@ -87,7 +102,7 @@ fn closed_from_outside(view: &View, tester: &Node, symptoms: &Symptoms, now: Tim
 fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
     let mut others: BTreeMap<NodeId, BTreeMap<NodeId, &Node>> = BTreeMap::new();
     let mut complaints: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for (from, symptoms) in reports(view) {
+    for (from, symptoms) in reports(view).filter(|(from, _)| is_up(view, from.info.id, now)) {
         for to in symptoms
             .unreachable
             .iter()
@@ -190,4 +205,25 @@ fn was_leaderless(view: &View, now: Timestamp) -> Option<Problem> {
         "wharf cluster status".to_owned(),
     );
     Some(Problem { since: Some(Timestamp(ended_at.0.saturating_sub(length.0))), ..problem })
+}
+
+/// Returns the problem of the time in which all connected nodes were off. Their boots need not have been simultaneous.
+fn was_down(view: &View, now: Timestamp, wall: Timestamp) -> Option<Problem> {
+    let off = |(node, symptoms): (&Node, &Symptoms)| {
+        let until = view.observed.node(node.info.id)?.booted_at?;
+        // By their ages, because the cluster's time does not advance while it is down.
+        Some((now.since(until).0.saturating_add(symptoms.off_for?.0), now.since(until).0))
+    };
+    let periods: Vec<_> = reports(view).map(off).collect::<Option<_>>()?;
+    let began_ago = periods.iter().map(|(began_ago, _)| *began_ago).min()?;
+    let ended_ago = periods.iter().map(|(_, ended_ago)| *ended_ago).max()?;
+    let length = Millis(began_ago.saturating_sub(ended_ago));
+    let [began, ended] = [began_ago, ended_ago].map(|ago| utc(Timestamp(wall.0.saturating_sub(ago))));
+    let reason =
+        format!("for {}, from about {began} to {ended}; the hosts have booted since", roughly(length));
+    let command = "wharf events -A --timeline".to_owned();
+    let problem =
+        Problem::new(ProblemKind::ClusterWasDown, Severity::Warning, Subject::Cluster, reason, command);
+    let since = Some(Timestamp(now.0.saturating_sub(began_ago)));
+    (length >= LEADERLESS && have_reported(view, now)).then_some(Problem { since, ..problem })
 }

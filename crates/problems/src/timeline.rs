@@ -22,6 +22,8 @@ const QUIET: Millis = Millis::from_secs(30);
 const QUIET_IF_FLAPPING: Millis = Millis::from_secs(1_800);
 const FLAPS: usize = 3;
 const FLAP_WINDOW: Millis = Millis::from_secs(3_600);
+/// The time after which a problem without an end is a new one.
+const EXPIRY: Millis = Millis::from_secs(120);
 const MAX_DETAIL_BYTES: usize = 300;
 /// The most events of one call. The others follow with the next one.
 const MAX_EVENTS: usize = 100;
@@ -75,9 +77,9 @@ impl Recorder {
             }
         }
         for (id, Recorded { open, recent_ends }) in recorded {
-            let Some(open) =
-                open.filter(|open| !present.contains_key(id) && !may_be_hidden(id, open, findings))
-            else {
+            let Some(open) = open.filter(|open| {
+                has_end(id) && !present.contains_key(id) && !may_be_hidden(id, open, findings)
+            }) else {
                 continue;
             };
             let ended_at = pending_since(id, None);
@@ -104,10 +106,17 @@ fn may_be_hidden(id: &str, open: &Open<'_>, findings: &Findings) -> bool {
     !findings.is_complete || !is_outage && open.service.as_ref().is_some_and(is_affected)
 }
 
+fn has_end(id: &str) -> bool {
+    ProblemKind::named(id.split('/').next().unwrap_or(id)).has_end()
+}
+
 fn recorded<'a>(stored: impl Iterator<Item = &'a Event>, now: Timestamp) -> BTreeMap<&'a str, Recorded<'a>> {
     let mut all: BTreeMap<&str, Recorded<'_>> = BTreeMap::new();
     for Event { at, service, kind } in stored {
         let EventKind::Problem { id, severity, title, .. } = kind else { continue };
+        if now.since(*at) >= EXPIRY && !has_end(id) {
+            continue;
+        }
         let known = all.entry(id).or_default();
         let since = known.open.as_ref().map_or(*at, |open| open.since);
         known.open = severity.map(|severity| Open { since, severity, service, title });

@@ -53,6 +53,8 @@ pub struct NodeReport {
     pub usage: Option<Usage>,
     /// How far the node's time of day is ahead of the leader's.
     pub clock_ahead_s: i64,
+    /// The start of the agent, if it is the first one after a boot of its host.
+    pub booted_at: Option<Timestamp>,
     /// The manifest digests of the images on the node, by normalized name.
     pub images: OrdMap<String, Digest>,
     /// The digests of all images on the node, including those without a name. `None` from agents below
@@ -146,7 +148,9 @@ impl Observations {
             })
             .collect();
         let nodes = std::mem::take(&mut self.nodes).into_iter();
-        let nodes = nodes.map(|(id, report)| (id, NodeReport { since: to(report.since), ..report }));
+        let nodes = nodes.map(|(id, report)| {
+            (id, NodeReport { since: to(report.since), booted_at: report.booted_at.map(&to), ..report })
+        });
         self.nodes = nodes.collect();
         self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
         self.lost_readiness = self.lost_readiness.iter().map(|(id, at)| (*id, to(*at))).collect();
@@ -290,6 +294,7 @@ impl Observations {
             all_platforms: known.map(|report| report.all_platforms.clone()).unwrap_or_default(),
             indexes: known.map(|report| report.indexes.clone()).unwrap_or_default(),
             clock_ahead_s: 0,
+            booted_at: known.and_then(|report| report.booted_at),
         };
         self.nodes.insert(id, report);
     }
@@ -327,6 +332,13 @@ impl Observations {
     pub fn set_clock(&mut self, id: NodeId, ahead_s: i64) -> bool {
         let report = self.nodes.get_mut(&id).filter(|report| report.clock_ahead_s.abs_diff(ahead_s) > 2);
         report.map(|report| report.clock_ahead_s = ahead_s).is_some()
+    }
+
+    /// Returns whether the time has changed by more than the delays of messages explain.
+    pub fn set_boot(&mut self, id: NodeId, at: Timestamp) -> bool {
+        let is_new = |known: Option<Timestamp>| known.is_none_or(|known| known.0.abs_diff(at.0) > 2_000);
+        let report = self.nodes.get_mut(&id).filter(|report| is_new(report.booted_at));
+        report.map(|report| report.booted_at = Some(at)).is_some()
     }
 
     pub fn symptoms(&self, node: NodeId) -> Option<&Symptoms> {

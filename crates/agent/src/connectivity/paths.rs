@@ -63,16 +63,25 @@ pub(crate) async fn test_periodically(host: Host, configs: watch::Receiver<LoadB
         tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round)));
         let mut results = tests.join_all().await;
         results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), Some(false))));
-        // A port that has never answered may be meant only for others, such as a load balancer.
-        results.retain(|(path, works)| {
-            !matches!(path, Path::NeighbourPort(..)) || *works == Some(true) || failures.contains_key(path)
-        });
-        let count = |(path, works): (Path, Option<bool>)| {
-            Some((path, if works? { 0 } else { failures.get(&path).unwrap_or(&0) + 1 }))
-        };
-        failures = results.into_iter().filter_map(count).collect();
+        failures = count_failures(&failures, results);
         publish(&host, &failures);
     }
+}
+
+/// Returns the number of consecutive failures of each path after a round.
+fn count_failures(earlier: &BTreeMap<Path, u32>, results: Vec<(Path, Option<bool>)>) -> BTreeMap<Path, u32> {
+    let results = BTreeMap::from_iter(results.into_iter().filter_map(|(path, works)| Some((path, works?))));
+    let is_cut_off =
+        |node| [Path::Peer(node), Path::Replicas(node)].iter().any(|it| results.get(it) == Some(&false));
+    let count = |(path, works): (&Path, &bool)| match (*path, earlier.get(path)) {
+        _ if *works => Some((*path, 0)),
+        // A port that has never answered may be meant only for others, such as a load balancer.
+        (Path::NeighbourPort(..), None) => None,
+        // Otherwise the port would count as closed when its host answers again.
+        (Path::NeighbourPort(node, _), Some(_)) if is_cut_off(node) => Some((*path, 0)),
+        (_, count) => Some((*path, count.unwrap_or(&0) + 1)),
+    };
+    results.iter().filter_map(count).collect()
 }
 
 fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> JoinSet<(Path, Option<bool>)> {
@@ -210,6 +219,23 @@ fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_fails_only_after_it_has_answered_and_while_its_host_answers() {
+        let (port, host) = (Path::NeighbourPort(NodeId(1), 443), Path::Replicas(NodeId(1)));
+        let mut failures = BTreeMap::new();
+        for (port_works, host_works, expected) in [
+            (false, true, None),
+            (true, true, Some(0)),
+            (false, false, Some(0)),
+            (false, false, Some(0)),
+            (false, true, Some(1)),
+            (false, true, Some(2)),
+        ] {
+            failures = count_failures(&failures, vec![(port, Some(port_works)), (host, Some(host_works))]);
+            assert_eq!(failures.get(&port).copied(), expected);
+        }
+    }
 
     #[tokio::test]
     async fn a_program_does_not_see_the_test_of_its_port() {

@@ -42,6 +42,10 @@ impl<C: Codec> Manager<C> {
             if symptoms.into_iter().flatten().any(|it| !it.unreachable.is_empty()) {
                 self.directory.mark_dirty([node]);
             }
+            if let Some(ago) = usage.health.symptoms.booted_ago.take() {
+                let at = Timestamp(now.0.saturating_sub(ago.0));
+                self.observed.change_if(|observed| observed.set_boot(node, at));
+            }
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }
         self.reads.add_heartbeat(session, number);

@@ -189,6 +189,8 @@ impl Agent {
         let free = |key: &str| {
             facts.iter().find_map(|fact| Some(Bytes(fact.strip_prefix(key)?.parse::<u64>().ok()? << 20)))
         };
+        let number = |key: &str| facts.iter().find_map(|fact| fact.strip_prefix(key)?.parse::<u16>().ok());
+        let seconds = |key| number(key).map(|seconds| model::Millis::from_secs(seconds.into()));
         let copies = self.volumes.inventory.copies.values().flatten().map(|held| held.id);
         let usage = model::Usage {
             free_disk: free("disk="),
@@ -197,7 +199,12 @@ impl Agent {
                 free_volume_disk: free("volumes="),
                 full_volumes: copies.filter(|_| facts.contains(&"full")).collect(),
                 overdue_certificate: facts.contains(&"overdue").then_some(Timestamp(0)),
-                symptoms: Default::default(),
+                symptoms: model::Symptoms {
+                    booted_ago: seconds("booted="),
+                    off_for: seconds("off="),
+                    unreachable: Vec::from_iter(number("unreachable=n").map(|id| model::NodeId(id.into()))),
+                    ..Default::default()
+                },
             },
             cpu: model::MilliCpu(0),
             memory: Bytes(0),

@@ -267,3 +267,12 @@ proptest! {
         prop_assert_eq!(open, last.iter().copied().collect::<BTreeSet<_>>());
     }
 }
+
+#[test]
+fn each_outage_of_the_whole_cluster_is_one_message() {
+    let mut script = Script::new();
+    script.trouble = (ProblemKind::ClusterWasDown, Severity::Warning);
+    for _ in 0..2 {
+        assert_eq!(script.pass(90, &["down"]).pass(60, &[]).deliver(), ["+down"]);
+    }
+}

@@ -12,7 +12,8 @@ impl Script {
     /// Returns the new events.
     fn pass(&mut self, seconds: u32, problems: &[Problem]) -> Vec<String> {
         let known = self.stored.len();
-        let findings = Findings { problems: problems.to_vec(), is_complete: !self.lacks_reports };
+        let findings =
+            Findings { problems: problems.to_vec(), is_complete: !self.lacks_reports, ..Findings::default() };
         for _ in 0..seconds {
             self.now = self.now + Millis(1_000);
             let due = self.recorder.events(self.stored.iter(), &findings, self.now);
@@ -75,4 +76,14 @@ fn short_problems_and_those_of_tokens_have_no_events() {
         script.pass(60, &[Problem { subject: Subject::Token("ci".parse().unwrap()), ..lost() }]),
         NONE
     );
+}
+
+#[test]
+fn each_outage_of_all_hosts_is_one_event() {
+    let mut script = Script::default();
+    let down = [Problem { kind: ProblemKind::ClusterWasDown, subject: Subject::Cluster, ..lost() }];
+    for _ in 0..2 {
+        assert_eq!(script.pass(90, &down).len(), 1);
+        assert_eq!(script.pass(100, &[]), NONE);
+    }
 }

@@ -2951,6 +2951,12 @@ pub struct Symptoms {
     /// A boot or repairs since the last heartbeat, as texts for events.
     #[prost(string, repeated, tag = "15")]
     pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The time since the agent has started, if it is the first one after a boot.
+    #[prost(uint64, optional, tag = "50")]
+    pub booted_ago_ms: ::core::option::Option<u64>,
+    /// The time for which no agent ran before that.
+    #[prost(uint64, optional, tag = "51")]
+    pub off_for_ms: ::core::option::Option<u64>,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]

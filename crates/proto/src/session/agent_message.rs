@@ -187,6 +187,8 @@ table::conversions! {
         ),
         clock as clock_unix_ms: optional_newtype(Timestamp),
         leaderless_for as leaderless_for_ms: optional_newtype(Millis),
+        booted_ago as booted_ago_ms: optional_newtype(Millis),
+        off_for as off_for_ms: optional_newtype(Millis),
     }
 
     Pressure as v1::Pressure {

@@ -293,6 +293,8 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         volume_sizes: [(model::CopyId(cpu), Bytes(memory))].into(),
                         clock: Some(model::Timestamp(memory)),
                         leaderless_for: Some(model::Millis(cpu)),
+                        booted_ago: Some(model::Millis(memory)),
+                        off_for: Some(model::Millis(cpu / 2)),
                         facts: Default::default(),
                         unencrypted: Vec::new(),
                     },

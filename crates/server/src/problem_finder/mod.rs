@@ -73,7 +73,7 @@ impl Finder {
     pub(crate) async fn find(&self, view: &View) -> Arc<Findings> {
         if !view.is_leader {
             let problems = no_leader(view).into_iter().chain(self.of_this_server(view)).collect();
-            return Arc::new(Findings { problems, is_complete: false });
+            return Arc::new(Findings { problems, ..Findings::default() });
         }
         let (shared, version) = (&self.0, view.state.version());
         let probed = shared.probes.recent(view).await;
