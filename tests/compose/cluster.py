@@ -128,6 +128,16 @@ class Cluster:
         expect(result.returncode in (0, 12, 13), f"wharf status: exit code {result.returncode}\n{result.stderr}")
         return json.loads(result.stdout)
 
+    def leader(self, host: int | None = None) -> int:
+        leader = json.loads(self.wharf("cluster", "status", "-o", "json", host=host).stdout)["leader"]
+        expect(leader, "no leader")
+        return int(leader[-1])
+
+    def events(self, host: int | None = None) -> list[str]:
+        """Returns the timeline, the oldest event first."""
+        events = self.wharf("events", "-A", "--timeline", "--since", "24h", "-o", "json", host=host)
+        return [event["what"] for event in json.loads(events.stdout)]
+
     def start(self, host: int, role: str, *variables: str) -> None:
         with open(self.folder / f"{role}-{host}.log", "a") as log:
             command = [HOST, "on", str(host), "env", *variables, self.program, role]

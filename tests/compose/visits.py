@@ -8,15 +8,32 @@ from contextlib import closing
 import psycopg2
 
 
-def application(_environ, start_response):
+def connect():
+    return closing(psycopg2.connect(host="db", user="shop", dbname="postgres", connect_timeout=10))
+
+
+# Like many frameworks, it then exits until the database answers.
+if os.environ["NEEDS_DB"]:
+    with connect():
+        pass
+
+
+def application(environ, start_response):
+    if environ["PATH_INFO"] != "/health":
+        visit()
+    start_response("200 OK", [("Content-Length", "0")])
+    return []
+
+
+def visit():
+    time.sleep(float(os.environ["DELAY_S"]))
     while os.path.exists("/tmp/hang"):
         time.sleep(1)
     if os.path.exists("/tmp/crash"):
         os._exit(1)
-    if os.path.exists("/tmp/raise") or random.random() < float(os.environ["ERROR_SHARE"]):
+    error_share = 0.35 if os.path.exists("/tmp/flaky") else float(os.environ["ERROR_SHARE"])
+    if os.path.exists("/tmp/raise") or random.random() < error_share:
         raise RuntimeError("a deliberate error")
-    with closing(psycopg2.connect(host="db", user="shop", dbname="postgres", connect_timeout=10)) as database:
+    with connect() as database:
         database.cursor().execute("INSERT INTO visits VALUES (%s)", [os.urandom(8192)])
         database.commit()
-    start_response("200 OK", [("Content-Length", "0")])
-    return []

@@ -407,7 +407,13 @@ fn backends_keep_their_data_through_the_commands_of_compose() {
 #[test]
 #[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
 fn outside_client_fails_only_while_wharf_reports_a_problem() {
-    passes("outages", &[]);
+    passes("outages", &["--part", "1/2"]);
+}
+
+#[test]
+#[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+fn outside_client_fails_only_while_wharf_reports_a_problem_in_the_other_faults() {
+    passes("outages", &["--part", "2/2"]);
 }
 
 #[test]
