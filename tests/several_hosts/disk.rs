@@ -1,14 +1,16 @@
-//! The disk of a server is full.
+//! The disk of a server or a node is full, or hangs.
 
 use std::{
     fs::File,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
+    process::Command,
     time::{Duration, Instant},
 };
 
 use tests::{
-    Hosts,
+    Hosts, archive, busybox,
+    project::Project,
     registers::{Pace, Registers, Servers},
     wait_for,
 };
@@ -76,5 +78,75 @@ fn leader_with_a_full_disk_hands_over_without_losing_writes() {
     hosts.cluster.ok(&["cluster", "transfer-leader", "host-3"]);
     println!("{:?}", registers.stop());
     assert_eq!(pids(&hosts), before);
+    hosts.end();
+}
+
+#[test]
+fn node_with_a_full_disk_drops_old_images_and_gets_no_new_replicas() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    for version in 1..=5 {
+        let config = serde_json::json!({"Env": ["PATH=/bin", format!("VERSION={version}")]});
+        let image = archive::image("app:1", config, &busybox::layer()).expect("an image");
+        std::fs::write(hosts.host(1).path("/srv/image.tar"), image).expect("a file");
+        shop.ok(&format!("wharf image push /srv/image.tar -n shop --name app:{version}"));
+        if (2..=4).contains(&version) {
+            let quickly = "deploy: {mode: global, update_config: {monitor: 100ms}}";
+            shop.write(&format!("\n  app: {{<<: *idle, image: 'app:{version}', {quickly}}}"));
+            shop.ok("wharf up -d");
+        }
+    }
+    // The first push went to one node. The other one copies it.
+    shop.wait_for("wharf image ls -n shop -o wide | grep 'shop/app:1 ' | grep -o host-2", "host-2");
+    shop.wait_for("wharf image ls -n shop -o wide | grep 'shop/app:5 ' | grep -o host-2", "host-2");
+    hosts.host(2).sh("fallocate -l $(($(df -m --output=avail / | tail -n 1) - 500))M /srv/ballast");
+
+    shop.wait_for("wharf events -A --timeline", "has removed unused images: wharf.internal/shop/app:1");
+    shop.wait_for("wharf events -A --timeline", "has deleted unused data of images");
+    let tags = "echo [$(wharf image ls -n shop | grep -o 'shop/app:.' | cut -d: -f2 | sort -u)]";
+    shop.wait_for(tags, "[2 3 4 5]");
+    shop.wait_for("wharf status -o json", "other files of the host take");
+    shop.wait_for("wharf status -o json", "wharf image prune --older-than 0s");
+    shop.says("wharf image prune --older-than 0s", 0, &["removed wharf.internal/shop/app:5"]);
+
+    shop.write("\n  app: {<<: *idle, image: 'app:4', deploy: {mode: global}}\n  new: {<<: *idle, scale: 2}");
+    shop.ok("wharf up -d new");
+    assert_eq!(shop.nodes("new"), "host-1 host-1");
+    hosts.end();
+}
+
+/// Makes all writes to a file system hang until it is dropped. Processes that wait for it could not be killed.
+struct Frozen(PathBuf);
+
+impl Frozen {
+    fn new(mounted: PathBuf) -> Frozen {
+        assert!(Command::new("fsfreeze").arg("--freeze").arg(&mounted).status().is_ok_and(|it| it.success()));
+        Frozen(mounted)
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn cluster_deploys_while_the_whole_disk_of_its_leader_hangs() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    shop.write("\n  app: {<<: *idle, deploy: {placement: {constraints: [node.hostname == host-2]}}}");
+    hosts.cluster.ok(&["cluster", "transfer-leader", "host-3"]);
+
+    let (frozen, began) = (Frozen::new(hosts.host(3).path("/")), Instant::now());
+    wait_for("a write through the stalled server", Duration::from_secs(30), || {
+        let set = hosts.ask(3, &["config", "set", "app", "number=1"]);
+        if set.code == 0 { Ok(()) } else { Err(set) }
+    });
+    assert!(began.elapsed() < timing::promised(Duration::from_secs(15)), "{:?}", began.elapsed());
+    shop.wait_for("wharf status -o wide", "disk-stalled");
+    shop.ok("wharf up -d");
+    drop(frozen);
+    hosts.wait_until_up();
     hosts.end();
 }

@@ -38,6 +38,7 @@ pub(crate) async fn record_periodically(
     let (mut meter, mut counts, mut previous) = (Meter::default(), ProxyCounts::default(), None);
     let mut shortages = Default::default();
     tokio::spawn(host.clone().measure_volumes());
+    tokio::spawn(host.clone().measure_disk());
     let mut ticks = interval(Duration::from_millis(INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -11,6 +11,7 @@ mod cdi;
 mod clean;
 mod copy_locks;
 mod devices;
+mod disk_use;
 mod error;
 mod etc;
 mod exits;
@@ -58,7 +59,7 @@ use std::{
 use ::volumes::VolumeStore;
 use agent_core::ContainerId;
 use image::{Prepared, Store};
-use model::{ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, Usage, VolumeOrders};
+use model::{ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, VolumeOrders};
 use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
 use parking_lot::Mutex;
@@ -314,11 +315,6 @@ impl Host {
             .get(&replica)
             .and_then(|it| it.volume_notes.get().cloned())
             .unwrap_or_default()
-    }
-
-    /// Whether free disk space for images and containers is low.
-    pub(crate) fn is_disk_low(&self) -> bool {
-        usage::free_disk(&self.config.images_dir()).is_some_and(|free| free < Usage::LOW_DISK)
     }
 
     /// Removes old values that are not `used`, and old parts of pushes.

@@ -65,4 +65,4 @@ pub use store::Store;
 pub use tarball::TarError;
 pub use unpack::{Limits, Refusal, UnpackError};
 pub use user::{User, UserError};
-pub use written::disk_usage;
+pub use written::{Size, disk_usage};

@@ -20,7 +20,25 @@ use crate::volumes;
 /// The unit of `st_blocks` in bytes. Source: stat(3type).
 const BLOCK: u64 = 512;
 
+/// The space and the inodes that some files take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    pub bytes: u64,
+    pub files: u64,
+}
+
 impl Store {
+    /// Returns the size of all snapshots.
+    pub fn size_of_snapshots(&self) -> std::io::Result<Size> {
+        disk_usage(&self.inner.root.join("snapshots"))
+    }
+
+    /// Returns the size of everything else in the store.
+    pub fn size_of_images(&self) -> std::io::Result<Size> {
+        let snapshots = rustix::fs::stat(self.inner.root.join("snapshots"))?.st_ino;
+        Ok(size(File::open(&self.inner.root)?.into(), &BTreeSet::from([snapshots]))?)
+    }
+
     /// Returns the size of a snapshot in bytes, without its volumes; `None` if there is no such snapshot.
     pub fn written(&self, id: &str) -> Result<Option<u64>, Error> {
         let Some(snapshot) = self.snapshot(id)? else { return Ok(None) };
@@ -32,19 +50,19 @@ impl Store {
         };
         let volumes = volumes::inodes(&snapshot)?;
         let size = size(root.into(), &volumes).map_err(|errno| IoError::new("measure", upper, errno))?;
-        Ok(Some(size))
+        Ok(Some(size.bytes))
     }
 }
 
-/// Returns the bytes on disk of everything below a directory.
-pub fn disk_usage(directory: &Path) -> std::io::Result<u64> {
+/// Returns the size on disk of everything below a directory.
+pub fn disk_usage(directory: &Path) -> std::io::Result<Size> {
     Ok(size(File::open(directory)?.into(), &BTreeSet::new())?)
 }
 
 /// Returns the size of everything below `root`, except the directories in `left_out`. Files with several names count
 /// once.
-fn size(root: OwnedFd, left_out: &BTreeSet<u64>) -> Result<u64, Errno> {
-    let mut bytes = 0;
+fn size(root: OwnedFd, left_out: &BTreeSet<u64>) -> Result<Size, Errno> {
+    let mut total = Size::default();
     let mut linked = BTreeSet::new();
     // Subdirectories that are still to be visited, each with its open parent, which is closed after the last of them.
     let mut pending: Vec<(Rc<OwnedFd>, CString)> = Vec::new();
@@ -66,7 +84,8 @@ fn size(root: OwnedFd, left_out: &BTreeSet<u64>) -> Result<u64, Errno> {
                 continue;
             }
             if is_directory || stat.st_nlink == 1 || linked.insert(stat.st_ino) {
-                bytes += u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK;
+                total.files += 1;
+                total.bytes += u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK;
             }
             if is_directory {
                 pending.push((Rc::clone(&directory), name.to_owned()));
@@ -79,7 +98,7 @@ fn size(root: OwnedFd, left_out: &BTreeSet<u64>) -> Result<u64, Errno> {
             next = volumes::directory(&parent, &*name)?;
         }
     }
-    Ok(bytes)
+    Ok(total)
 }
 
 #[cfg(test)]
@@ -96,8 +115,8 @@ mod tests {
             fs::create_dir(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name).join("file"), vec![7; 1 << 20]).unwrap();
         }
-        let bytes = size(File::open(dir.path()).unwrap().into(), &BTreeSet::new()).unwrap();
-        assert_eq!(bytes >> 20, 4);
+        let Size { bytes, files } = size(File::open(dir.path()).unwrap().into(), &BTreeSet::new()).unwrap();
+        assert_eq!((bytes >> 20, files), (4, 8));
     }
 
     #[test]

@@ -81,6 +81,8 @@ pub struct Symptoms {
     pub is_volume_disk_filling: bool,
     /// The free inodes of one of these disks, if they are less than a twentieth.
     pub free_inodes: Option<u64>,
+    /// Set while the disk of the images lacks space or inodes. Agents below feature level 23 report none.
+    pub disk_use: Option<DiskUse>,
     pub cpu_pressure: Option<Pressure>,
     pub memory_pressure: Option<Pressure>,
     /// The disk space of copies of volumes.
@@ -96,6 +98,28 @@ pub struct Symptoms {
     pub facts: Option<HostFacts>,
     /// A boot or repairs since the last heartbeat, as texts for [`crate::EventKind::NodeChanged`].
     pub changes: Vec<String>,
+}
+
+/// The contents of a disk, in bytes or in files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUse {
+    /// `true` if the disk lacks inodes, so that the numbers are those of files.
+    pub counts_files: bool,
+    pub images: u64,
+    /// The writable layers.
+    pub containers: u64,
+    pub logs: u64,
+    pub volumes: u64,
+    pub other: u64,
+}
+
+/// The room on the disks of a node, the best first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskRoom {
+    #[default]
+    Ample,
+    Low,
+    Full,
 }
 
 /// A resource of a host that has been nearly exhausted for a while.
@@ -114,8 +138,27 @@ impl Usage {
     /// The free space below which a host may not have room for a typical image and the files of its containers.
     pub const LOW_DISK: Bytes = Bytes(2 << 30);
 
+    /// The free space and the free inodes below which a disk counts as full.
+    pub const FULL_DISK: Bytes = Bytes(128 << 20);
+    pub const FULL_INODES: u64 = 1_000;
+
+    /// Whether the disk of the images lacks space or inodes.
     pub fn is_disk_low(&self) -> bool {
-        self.free_disk.is_some_and(|free| free < Usage::LOW_DISK)
+        self.free_disk.is_some_and(|free| free < Usage::LOW_DISK) || self.health.symptoms.disk_use.is_some()
+    }
+
+    /// Returns the worse of the disks for images and for volumes.
+    pub fn disk_room(&self) -> DiskRoom {
+        let is_below =
+            |limit| [self.free_disk, self.health.free_volume_disk].iter().flatten().any(|it| *it < limit);
+        let Symptoms { is_disk_filling, free_inodes, .. } = self.health.symptoms;
+        if is_below(Usage::FULL_DISK) || free_inodes.is_some_and(|free| free < Usage::FULL_INODES) {
+            DiskRoom::Full
+        } else if is_below(Usage::LOW_DISK) || is_disk_filling || free_inodes.is_some() {
+            DiskRoom::Low
+        } else {
+            DiskRoom::Ample
+        }
     }
 }
 

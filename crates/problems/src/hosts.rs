@@ -9,15 +9,12 @@ use model::{
     schedule::utc, waiting::roughly,
 };
 
-use super::critical_if;
+use super::{critical_if, disk_contents};
 
 /// The silence after which a host is a problem. A restart or a change of the leader takes less.
 pub const LOST_AFTER: Millis = Millis::from_secs(10);
 /// The time after which a quorum at risk is critical. A reboot takes less.
 const TOLERATED_RISK: Millis = Millis::from_secs(600);
-/// The free space below which a disk counts as full.
-const FULL_DISK: Bytes = Bytes(128 << 20);
-const FULL_INODES: u64 = 1_000;
 
 /// The problems of the lost nodes.
 pub(super) type LostNodes = BTreeMap<NodeId, Problem>;
@@ -163,6 +160,7 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
         let Some(usage) = view.observed.node(node.info.id).and_then(|report| report.usage.as_ref()) else {
             continue;
         };
+        let first_of_disks = problems.len();
         let filling = usage
             .health
             .free_volume_disk
@@ -170,7 +168,8 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
             .filter(|_| usage.health.symptoms.is_disk_filling);
         let disk = |free: Option<Bytes>, purpose: &str, is_user: fn(&Replica) -> bool| {
             let free = free.filter(|free| *free < Usage::LOW_DISK || Some(*free) == filling)?;
-            let (is_full, reason) = (free < FULL_DISK, format!("{} free for {purpose}", free.roughly()));
+            let (is_full, reason) =
+                (free < Usage::FULL_DISK, format!("{} free for {purpose}", free.roughly()));
             let affected = if is_full { users(is_user) } else { Vec::new() };
             Some(Problem { affected, ..of_node(node, ProblemKind::DiskFull, critical_if(is_full), reason) })
         };
@@ -179,7 +178,7 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
             .extend(disk(usage.health.free_volume_disk, "volumes", |replica| !replica.volumes.is_empty()));
         if let Some(free) = usage.health.symptoms.free_inodes {
             let (is_full, reason) = (
-                free < FULL_INODES,
+                free < Usage::FULL_INODES,
                 format!("only {free} more files can be created; `df -i` shows the inodes"),
             );
             let affected = if is_full { users(|_| true) } else { Vec::new() };
@@ -187,6 +186,9 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
                 affected,
                 ..of_node(node, ProblemKind::DiskFull, critical_if(is_full), reason)
             });
+        }
+        if let Some(last) = problems[first_of_disks..].last_mut() {
+            last.reason.extend(disk_contents::explain(view, node.info.id).map(|text| format!("; {text}")));
         }
         let subject = Subject::Node(node.info.name.clone());
         problems.extend(usage.health.overdue_certificate.map(|end| overdue_certificate(subject, end)));

@@ -12,6 +12,7 @@
 
 pub mod access;
 mod backups;
+mod disk_contents;
 mod hosts;
 mod releases;
 mod replicas;

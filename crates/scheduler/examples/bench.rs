@@ -31,6 +31,7 @@ fn nodes(count: u64, capacity: Amount) -> Vec<NodeView> {
         id: NodeId(id),
         ready: true,
         open: true,
+        disk: model::DiskRoom::Ample,
         level: FeatureLevel::FIRST,
         labels: BTreeMap::new(),
         capacity,

@@ -37,6 +37,7 @@ pub struct NewGroup {
 pub(crate) struct Drawbacks {
     refuses_a_user: bool,
     lacks_room: bool,
+    disk: model::DiskRoom,
     is_apart: bool,
 }
 
@@ -47,6 +48,7 @@ impl NewGroup {
         let of_node = |node: &NodeView| Drawbacks {
             refuses_a_user: !filters.iter_mut().all(|(user, filter)| filter.admits(user, node)),
             lacks_room: self.wants.less(node.free()) != Amount::NOTHING,
+            disk: node.disk,
             is_apart: !self.neighbours.contains(&node.id),
         };
         nodes.iter().map(of_node).collect()

@@ -12,6 +12,7 @@
 //! - A replica with a target is placed only there.
 //! - A replica with a volume is placed on the node that has its data. After a failed move, that node may be drained.
 //! - The volumes of a group are created on one node, which suits all their users if any node does (`groups`).
+//! - A node that lacks disk space takes only replicas that no node with more room can take, or that others follow.
 //! - If all nodes have enough resources, the replicas of a service differ by at most one between the values of the
 //!   label that the service is spread over, and then between nodes.
 //! - A replica that fits a ready node is placed. One that does not is explained, and does not delay those after it.
@@ -39,7 +40,7 @@ use std::{
 };
 
 use model::{
-    BoundVolume, FeatureLevel, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
+    BoundVolume, DiskRoom, FeatureLevel, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
     Unplaceable,
 };
 
@@ -95,6 +96,7 @@ pub struct NodeView {
     pub ready: bool,
     /// Whether the node is neither cordoned nor drained.
     pub open: bool,
+    pub disk: DiskRoom,
     /// The feature level of the agent.
     pub level: FeatureLevel,
     pub labels: BTreeMap<String, String>,

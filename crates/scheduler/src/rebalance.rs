@@ -289,8 +289,15 @@ impl Planner {
         let here = crowding(self.board.similar(pending, from));
         // Services that follow this one would have to move as well.
         let is_needed = here.1 == 0 && self.board.node(from).is_some_and(|node| node.has_follower(pending));
-        let is_candidate =
-            |node: &NodeView, there| !is_needed && node.id != from && is_better(node, here, crowding(there));
+        // A replica that violates its rules leaves in any case.
+        let worst_disk =
+            self.board.node(from).filter(|_| !mover.misplaced.contains(&replica.id)).map(|it| it.disk);
+        let is_candidate = |node: &NodeView, there| {
+            !is_needed
+                && node.id != from
+                && worst_disk.is_none_or(|worst| node.disk <= worst)
+                && is_better(node, here, crowding(there))
+        };
         let Ok(to) = self.board.best(pending, is_candidate) else {
             self.board.count(from, pending);
             return false;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{NodeId, RevisionNumber, ServiceKey};
+use model::{DiskRoom, NodeId, RevisionNumber, ServiceKey};
 
 use crate::{Amount, NodeView, Pending};
 
@@ -15,6 +15,7 @@ use crate::{Amount, NodeView, Pending};
 pub struct Score {
     /// `false` if replicas on the node follow the service (`with`), and would have to move without this replica.
     pub is_dispensable: bool,
+    pub disk: DiskRoom,
     /// Similar replicas on all nodes with the same value of the label that the service is spread over.
     pub in_domain: SimilarReplicas,
     /// The first part of `on_node`.
@@ -36,6 +37,7 @@ impl Score {
         let then = node.allocated.plus(pending.wants_on(node.id));
         Score {
             is_dispensable: similar.on_node.revision > 0 || !node.has_follower(pending),
+            disk: node.disk,
             in_domain: similar.in_domain,
             of_revision: similar.on_node.revision,
             is_apart_from_files: !pending.related.sharing.iter().any(|service| node.has_replica_of(service)),

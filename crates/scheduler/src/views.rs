@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     BoundVolume, Desired, FeatureLevel, Mode, Node, NodeId, PlacementRules, Replica, ReplicaId,
-    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, VolumeCopy, VolumeKey,
+    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, Usage, VolumeCopy, VolumeKey,
 };
 use store::{Observations, State};
 
@@ -251,10 +251,12 @@ pub(crate) fn bound_volumes(
 }
 
 fn empty(node: &Node, observed: &Observations) -> NodeView {
+    let usage = observed.node(node.info.id).and_then(|report| report.usage.as_ref());
     NodeView {
         id: node.info.id,
         ready: observed.is_ready(node.info.id),
         open: node.scheduling.is_open(),
+        disk: usage.map(Usage::disk_room).unwrap_or_default(),
         level: observed.node(node.info.id).map(|report| report.level).unwrap_or_default(),
         labels: node.effective_labels(),
         capacity: Amount { cpu: node.info.cpu, memory: node.info.memory },

@@ -66,7 +66,9 @@ pub use image_sources::{image_copy_address, image_sources, image_sources_for};
 pub use namespace_contents::NamespaceContents;
 pub use observations::{NodeReport, NodeStatus, Observations};
 pub use oidc::{Oidc, OidcChange};
-pub use pushed_images::{PushedImageLookup, PushedImages, expired_images};
+pub use pushed_images::{
+    PushedImageLookup, PushedImages, count_unused_images, dispensable_images, expired_images,
+};
 pub use refusals::{Refusal, Refusals};
 pub use reported_copies::{ReportedCopies, UnknownCopy};
 pub use responses::{Comparison, Finding, ResponseCounts, Tally, compared_revision};

@@ -11,7 +11,7 @@ use model::{
     pushed_image::split_registry,
 };
 
-use crate::{State, image_needs::revision_images};
+use crate::{NodeReport, State, image_needs::revision_images};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PushedImages {
@@ -91,22 +91,77 @@ const UNEXPIRING_PER_REPOSITORY: usize = 10;
 pub fn expired_images(state: &State, at_most: Timestamp) -> Vec<Arc<PushedImage>> {
     // The same clock as that of the push times.
     let Some(now) = state.decided_at().map(|at| at.min(at_most)) else { return Vec::new() };
+    let is_expired = |it: &UnusedImage<'_>| {
+        it.newer >= UNEXPIRING_PER_REPOSITORY && now.since(it.image.pushed_at) > EXPIRY
+    };
+    unused_images(state).into_iter().filter(is_expired).map(|it| Arc::clone(it.image)).collect()
+}
+
+/// The time for which an image may still wait for its deploy, unless so many later ones have been deployed.
+const DEPLOY_WAIT: Millis = Millis(24 * 60 * 60 * 1_000);
+const SUPERSEDING_DEPLOYS: usize = 3;
+
+/// Returns the pushed images that give way on a node that lacks disk space, the oldest first. No revision uses them or
+/// their names, and they are neither the newest of their repository nor likely to be deployed soon.
+pub fn dispensable_images(state: &State, node: &NodeReport, at_most: Timestamp) -> Vec<Arc<PushedImage>> {
+    let Some(now) = state.decided_at().map(|at| at.min(at_most)) else { return Vec::new() };
+    let templates = state.services().map(|service| (&service.key, &service.spec.template));
+    let templates = templates.chain(state.all_revisions().map(|(key, revision)| (key, &*revision.template)));
+    let names = templates.flat_map(|(key, template)| template.images().map(move |it| (key, &it.reference)));
+    let named =
+        BTreeSet::from_iter(names.filter_map(
+            |(key, name)| match state.pushed_image_for(&key.namespace, name) {
+                PushedImageLookup::Found(image) => Some(image.name.clone()),
+                PushedImageLookup::Missing | PushedImageLookup::Elsewhere => None,
+            },
+        ));
+    let mut unused = unused_images(state);
+    unused.retain(|it| {
+        let is_old = it.newer > 0 && now.since(it.image.pushed_at) > DEPLOY_WAIT;
+        (is_old || it.newer_used >= SUPERSEDING_DEPLOYS) && it.is_on(node) && !named.contains(&it.image.name)
+    });
+    unused.sort_by_key(|it| it.image.pushed_at);
+    unused.into_iter().map(|it| Arc::clone(it.image)).collect()
+}
+
+/// Returns the number of pushed images on a node that no revision uses.
+pub fn count_unused_images(state: &State, node: &NodeReport) -> usize {
+    unused_images(state).iter().filter(|it| it.is_on(node)).count()
+}
+
+/// A pushed image that no revision uses.
+struct UnusedImage<'a> {
+    image: &'a Arc<PushedImage>,
+    /// The number of later images in its repository, and of those among them that revisions use.
+    newer: usize,
+    newer_used: usize,
+}
+
+impl UnusedImage<'_> {
+    fn is_on(&self, node: &NodeReport) -> bool {
+        self.image.digests().any(|digest| node.has(digest))
+    }
+}
+
+fn unused_images(state: &State) -> Vec<UnusedImage<'_>> {
     let needed: BTreeSet<&Digest> = revision_images(state).map(|(.., digest)| digest).collect();
-    let images: Vec<&Arc<PushedImage>> = state.pushed_images().iter().collect();
+    let mut images: Vec<&Arc<PushedImage>> = state.pushed_images().iter().collect();
     let of_one = |a: &&Arc<PushedImage>, b: &&Arc<PushedImage>| {
         (&a.name.namespace, &a.name.repository) == (&b.name.namespace, &b.name.repository)
     };
-    let mut expired = Vec::new();
-    for repository in images.chunk_by(of_one) {
-        let mut images = repository.to_vec();
-        images.sort_by_key(|image| std::cmp::Reverse(image.pushed_at));
-        let old = images.into_iter().skip(UNEXPIRING_PER_REPOSITORY);
-        let unused = old.filter(|image| {
-            now.since(image.pushed_at) > EXPIRY && !image.digests().any(|one| needed.contains(one))
-        });
-        expired.extend(unused.cloned());
+    let mut unused = Vec::new();
+    for repository in images.chunk_by_mut(of_one) {
+        repository.sort_by_key(|image| std::cmp::Reverse(image.pushed_at));
+        // Several tags of one image are one deploy.
+        let mut used = BTreeSet::new();
+        for (newer, image) in repository.iter().copied().enumerate() {
+            match image.digests().any(|one| needed.contains(one)) {
+                true => drop(used.insert(&image.digest)),
+                false => unused.push(UnusedImage { image, newer, newer_used: used.len() }),
+            }
+        }
     }
-    expired
+    unused
 }
 
 impl FromIterator<PushedImage> for PushedImages {

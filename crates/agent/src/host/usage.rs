@@ -12,7 +12,10 @@ use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Symptoms, Usage, Volum
 use runtime::Runtime;
 use rustix::fs::StatVfsMountFlags;
 
-use super::{Host, Sandbox};
+use super::{
+    Host, Sandbox,
+    disk_use::{lacks_inodes, lacks_space},
+};
 
 /// Values are rounded down to these steps, so that an idle host reports constant values.
 const CPU_STEP: u64 = 10;
@@ -88,14 +91,18 @@ impl Host {
         let full = copies.filter(|copy| is_near_limit(&copy.path(), disk_blocks));
         let full = full.filter_map(|copy| Some(VolumeKey::of_directory(copy.file_name().to_str()?)?.1));
         let disks = [&volumes, &self.config.images_dir()].map(|path| rustix::fs::statvfs(path).ok());
-        let lacks_space =
-            |disk: &rustix::fs::StatVfs| disk.f_bavail < disk.f_blocks.saturating_sub(disk.f_bfree) / 19;
-        let lacks_inodes = |disk: &&rustix::fs::StatVfs| disk.f_favail < disk.f_files / 20;
+        let measured = self.symptoms.lock().clone();
         let symptoms = Symptoms {
             is_disk_filling: disks.iter().flatten().any(lacks_space),
-            is_volume_disk_filling: disks[0].iter().any(|disk| lacks_space(disk) || lacks_inodes(&disk)),
-            free_inodes: disks.iter().flatten().filter(lacks_inodes).map(|disk| disk.f_favail).min(),
-            ..self.symptoms.lock().clone()
+            is_volume_disk_filling: disks[0].iter().any(|disk| lacks_space(disk) || lacks_inodes(disk)),
+            free_inodes: disks
+                .iter()
+                .flatten()
+                .filter(|disk| lacks_inodes(disk))
+                .map(|disk| disk.f_favail)
+                .min(),
+            disk_use: measured.disk_use.filter(|_| self.is_disk_low()),
+            ..measured
         };
         NodeHealth {
             free_volume_disk: free_disk(&volumes).filter(|_| has_own_disk && is_filling),
@@ -122,7 +129,7 @@ impl Host {
                 let size = |copy: fs::DirEntry| {
                     Some((
                         VolumeKey::of_directory(copy.file_name().to_str()?)?.1,
-                        Bytes(image::disk_usage(&copy.path()).ok()?),
+                        Bytes(image::disk_usage(&copy.path()).ok()?.bytes),
                     ))
                 };
                 copies.filter_map(size).take(MAX_MEASURED_VOLUMES).collect()

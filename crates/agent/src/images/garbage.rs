@@ -73,9 +73,15 @@ pub(crate) async fn find_removable(host: &Host, in_use: BTreeSet<Digest>) -> Rem
 /// Removes unused images. The next collection retries those that cannot be removed now. Returns whether the set of
 /// images changed and has to be reported. Blocking.
 pub(crate) fn remove(host: &Host, removable: &Removable) -> bool {
+    let was_low = host.is_disk_low();
     match host.images.collect_garbage(&removable.images, &removable.unpacked_only) {
         Ok(freed) => {
             tracing::debug!(?freed, "images collected");
+            if was_low && freed.blobs > 0 {
+                host.note_change(
+                    "has deleted unused data of images, because its disk is nearly full".to_owned(),
+                );
+            }
             freed.images > 0 || freed.blobs > 0
         }
         Err(error) => {

@@ -2957,6 +2957,25 @@ pub struct Symptoms {
     /// The time for which no agent ran before that.
     #[prost(uint64, optional, tag = "51")]
     pub off_for_ms: ::core::option::Option<u64>,
+    /// Set while the disk of the images lacks space or inodes.
+    #[prost(message, optional, tag = "40")]
+    pub disk_use: ::core::option::Option<DiskUse>,
+}
+/// The contents of a disk, in bytes or in files.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskUse {
+    #[prost(bool, tag = "1")]
+    pub counts_files: bool,
+    #[prost(uint64, tag = "2")]
+    pub images: u64,
+    #[prost(uint64, tag = "3")]
+    pub containers: u64,
+    #[prost(uint64, tag = "4")]
+    pub logs: u64,
+    #[prost(uint64, tag = "5")]
+    pub volumes: u64,
+    #[prost(uint64, tag = "6")]
+    pub other: u64,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]

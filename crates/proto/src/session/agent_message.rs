@@ -1,9 +1,9 @@
 //! Messages from agents to servers. Only the outer layers use these types; the pure state machines have their own.
 
 use model::{
-    Bytes, Event, EventKind, Exit, FeatureLevel, HostTrust, MilliCpu, Millis, Name, NodeId, NodeImage,
-    NodeInfo, Observed, Pressure, ProxyReport, ReplicaId, ServiceKey, Slot, Stop, Symptoms, Timestamp,
-    TunnelKey, Usage, VolumeInventory, VolumeReport,
+    Bytes, DiskUse, Event, EventKind, Exit, FeatureLevel, HostTrust, MilliCpu, Millis, Name, NodeId,
+    NodeImage, NodeInfo, Observed, Pressure, ProxyReport, ReplicaId, ServiceKey, Slot, Stop, Symptoms,
+    Timestamp, TunnelKey, Usage, VolumeInventory, VolumeReport,
 };
 
 use crate::{
@@ -178,6 +178,7 @@ table::conversions! {
         is_disk_filling: same,
         is_volume_disk_filling: same,
         free_inodes: same,
+        disk_use: optional,
         changes: same,
         cpu_pressure: optional,
         memory_pressure: optional,
@@ -189,6 +190,15 @@ table::conversions! {
         leaderless_for as leaderless_for_ms: optional_newtype(Millis),
         booted_ago as booted_ago_ms: optional_newtype(Millis),
         off_for as off_for_ms: optional_newtype(Millis),
+    }
+
+    DiskUse as v1::DiskUse {
+        counts_files: same,
+        images: same,
+        containers: same,
+        logs: same,
+        volumes: same,
+        other: same,
     }
 
     Pressure as v1::Pressure {

@@ -39,8 +39,12 @@ impl Planner {
             return;
         };
         let full = self.board.node(from).map_or(0, |node| self.fullness(node));
+        let disk = self.board.node(from).map(|node| node.disk).unwrap_or_default();
         let evens_load = |node: &NodeView| {
-            first_obstacle.is_none() && wants != Amount::NOTHING && stays_emptier(node, wants, full)
+            first_obstacle.is_none()
+                && node.disk <= disk
+                && wants != Amount::NOTHING
+                && stays_emptier(node, wants, full)
         };
         let Ok(to) =
             choose(&mut self.board, &demands, |node| node.id != from && (is_misplaced || evens_load(node)))

@@ -62,6 +62,7 @@ fn node(words: &[&str]) -> NodeView {
         id: NodeId(words[0].parse().unwrap()),
         ready: true,
         open: true,
+        disk: model::DiskRoom::Ample,
         level: FeatureLevel::FIRST,
         labels: BTreeMap::new(),
         capacity: Amount::NOTHING,
@@ -89,6 +90,8 @@ fn node(words: &[&str]) -> NodeView {
             Some(("level", level)) => node.level = FeatureLevel(level.parse().unwrap()),
             Some((label, value)) => drop(node.labels.insert(label.to_owned(), value.to_owned())),
             None if *word == "silent" => node.ready = false,
+            None if *word == "low-disk" => node.disk = model::DiskRoom::Low,
+            None if *word == "full-disk" => node.disk = model::DiskRoom::Full,
             None if *word == "cordoned" => node.open = false,
             _ => panic!("{word:?} says nothing of a node"),
         }

@@ -33,6 +33,7 @@ mod volumes;
 mod write;
 
 pub(crate) use images::on_node;
+pub(crate) use pushed::release_image;
 pub(crate) use registries::login_for;
 
 use std::pin::Pin;

@@ -14,7 +14,10 @@ use supervision::contain;
 use tonic::Status;
 
 use super::Control;
-use crate::grpc_errors::{invalid, not_found};
+use crate::{
+    agents::relay::Relays,
+    grpc_errors::{invalid, not_found},
+};
 
 /// The services that use each image.
 #[derive(Default)]
@@ -147,6 +150,18 @@ fn nowhere(image: &PushedImage) -> v1::Image {
     }
 }
 
+/// Tells all nodes that an image has lost a name, so that they delete it now if nothing needs it.
+pub(crate) fn release_image(relays: &Relays, image: &Digest) {
+    for (node, _) in relays.nodes(None).unwrap_or_default() {
+        let (relays, released) = (relays.clone(), image.to_string());
+        // A node that is not reached collects garbage by itself within ten minutes.
+        tokio::spawn(contain(async move {
+            let asked = open::Request::CollectGarbage(open::CollectGarbage { released });
+            relays.open(node, asked).await.map(drop)
+        }));
+    }
+}
+
 /// The services that can prevent the removal of an image.
 pub(super) struct RemovalCheck {
     /// `None` if the image is removed even if services use it.
@@ -180,14 +195,7 @@ impl Control {
         uses.check(&state, reference, image.digests(), is_meant)?;
         let (name, digest) = (image.name.clone(), image.digest.clone());
         self.request(Request::PushImage(PushChange::Remove { name, digest })).await?;
-        for (node, _) in self.relays.nodes(None).unwrap_or_default() {
-            let (relays, released) = (self.relays.clone(), image.digest.to_string());
-            // A node that is not reached collects garbage by itself within ten minutes.
-            tokio::spawn(contain(async move {
-                let asked = open::Request::CollectGarbage(open::CollectGarbage { released });
-                relays.open(node, asked).await.map(drop)
-            }));
-        }
+        release_image(&self.relays, &image.digest);
         Ok(Some(vec![nowhere(&image)]))
     }
 

@@ -13,6 +13,7 @@ mod supervisor;
 mod authority_rotation;
 pub(crate) mod backups;
 mod certificates;
+mod full_disks;
 mod image_copies;
 mod login_upkeep;
 pub(crate) mod notifications;
@@ -62,6 +63,7 @@ impl Leader {
             .with("authority rotation", authority_rotation::run)
             .with("backups", backups::run)
             .with("certificates", certificates::run)
+            .with("full disks", full_disks::run)
             .with("image copies", image_copies::run)
             .with("login upkeep", login_upkeep::run)
             .with("notifications", notifications::run)

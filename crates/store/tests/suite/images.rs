@@ -10,7 +10,8 @@ use model::{
 use proptest::prelude::*;
 use store::{
     Command, MissingCopy, NodeChange, NodeStatus, Observations, PushChange, PushedImageLookup, State,
-    copyable_elsewhere, expired_images, image_sources, images_to_retain, missing_copies, push_target,
+    copyable_elsewhere, dispensable_images, expired_images, image_sources, images_to_retain, missing_copies,
+    push_target,
 };
 
 fn name(text: &str) -> Name {
@@ -102,6 +103,26 @@ fn expires_old_unused_images_except_for_the_ten_newest() {
     expired.sort();
     assert_eq!(expired, ["1", "3"], "the second is used");
     assert_eq!(expired_images(&state, Timestamp(29 * DAY)), [], "the clock of the last command was ahead");
+}
+
+#[test]
+fn a_full_disk_gives_up_only_images_that_no_revision_and_no_imminent_deploy_needs() {
+    const TWO_DAYS: Timestamp = Timestamp(2 * 24 * 60 * 60 * 1_000);
+    let Cluster { mut state, observed } = Cluster::new(&[&[1, 2, 4, 5, 6, 7, 8, 9]]);
+    (1..=9).for_each(|number| push(&mut state, &format!("shop/app:{number}"), number));
+    for number in [4, 6, 7] {
+        let mut app = apply_of("app", spec(1, 1, &[]));
+        app.spec.template.main.image.digest = Some(digest(number));
+        app.spec.template.main.image.reference = "wharf.internal/shop/app:2".to_owned();
+        state.say(Command::Apply(app)).unwrap();
+    }
+    state.say(Command::Place { placements: Vec::new(), at: TWO_DAYS }).unwrap();
+    let tags = |at| {
+        let images = dispensable_images(&state, observed.node(NodeId(1)).unwrap(), at);
+        Vec::from_iter(images.iter().map(|image| image.name.tag.clone()))
+    };
+    assert_eq!(tags(Timestamp(100)), ["1"], "the service names the second, and the third is elsewhere");
+    assert_eq!(tags(TWO_DAYS), ["1", "5", "8"], "the newest stays");
 }
 
 /// Returns observations of ready nodes with these images.
