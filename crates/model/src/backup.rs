@@ -334,8 +334,36 @@ impl PendingRestore {
         self.failure.is_none() || matches!(self.cause, RestoreCause::LostHost | RestoreCause::LostCluster)
     }
 
+    /// Whether the restore has ended so long ago that no node keeps what it has fetched.
+    pub fn is_past(&self, now: Timestamp) -> bool {
+        let is_old = |failure: &BackupFailure| now.since(failure.at) >= crate::Volume::KEPT_FOR;
+        !self.is_active() && self.failure.as_ref().is_some_and(is_old)
+    }
+
     /// Returns the copy that a node writes. Each attempt on that node continues the last one.
     pub fn copy_on(&self, node: NodeId) -> CopyId {
         CopyId(self.id ^ node.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_restore_is_past_after_a_day_unless_it_is_repeated() {
+        let failure = Some(BackupFailure { reason: "no space".to_owned(), at: Timestamp(5), count: 1 });
+        let failed = PendingRestore {
+            id: 1,
+            backup: "ab".to_owned(),
+            source: BackupSubject::State,
+            node: None,
+            cause: RestoreCause::Request,
+            failure,
+            data_time: None,
+        };
+        let next_day = Timestamp(5) + crate::Volume::KEPT_FOR;
+        assert!(failed.is_past(next_day) && !failed.is_past(Timestamp(next_day.0 - 1)));
+        assert!(!PendingRestore { cause: RestoreCause::LostHost, ..failed }.is_past(next_day));
     }
 }

@@ -81,11 +81,13 @@ impl Control {
             failure: reason(&record.failure),
             progress: progress.filter(|_| !is_restored),
         };
-        let restore = record.restore.as_ref().map(|it| Activity {
-            is_pending: it.is_active(),
-            failure: reason(&it.failure),
-            progress,
-        });
+        let copies = store::ReportedCopies { state, observed: &view.observed };
+        let lacks_data = subject.volume().is_some_and(|key| copies.is_given_up(key));
+        let restore = record
+            .restore
+            .as_ref()
+            .filter(|it| lacks_data || !it.is_past(now.wall.min(now.cluster)))
+            .map(|it| Activity { is_pending: it.is_active(), failure: reason(&it.failure), progress });
         let transfer = subject.volume().and_then(|key| state.volumes().transfer_of(key));
         let switch = transfer.filter(|it| it.purpose == TransferPurpose::Restore).map(|it| match &it.phase {
             TransferPhase::Failed { reason, .. } => {
