@@ -54,6 +54,9 @@ const STALE_READS: [&str; 3] =
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The time that a replaced leader gets to answer a pending request. A healthy one answers at once.
 const REPLACED_LEADER_GRACE: Duration = Duration::from_millis(100);
+/// The same for the call that replaces the leader. Its answer always follows the election, and waits for the audit log.
+const TRANSFER_GRACE: Duration = Duration::from_secs(2);
+const TRANSFER_LEADER: &str = "/wharf.v1.Cluster/TransferLeader";
 pub(crate) const DIAL_TIMEOUTS: Timeouts =
     Timeouts { connect: Duration::from_secs(2), silence: Duration::from_secs(5) };
 
@@ -149,6 +152,8 @@ impl LeaderClient {
         let from = caller.as_ref().map_or(of_connection, |caller| caller.from);
         ForwardedCaller::set_headers(request.headers_mut(), caller.as_ref(), from);
         let source = Source { leader, channel: channel.clone(), event_loop: self.event_loop.clone() };
+        let grace =
+            if request.uri().path() == TRANSFER_LEADER { TRANSFER_GRACE } else { REPLACED_LEADER_GRACE };
         let reason = tokio::select! {
             answered = channel.oneshot(request) => match answered {
                 Ok(response) => return Ok(forwarded_response::end_with_leader(response, source)),
@@ -157,7 +162,7 @@ impl LeaderClient {
                     error.to_string()
                 }
             },
-            () = self.wait_until_replaced(leader) => "another server is the leader now".to_owned(),
+            () = self.wait_until_replaced(leader, grace) => "another server is the leader now".to_owned(),
         };
         let message =
             format!("the leader did not answer, so the request may have been executed or not: {reason}");
@@ -169,9 +174,9 @@ impl LeaderClient {
 
     /// Completes shortly after another server has become the leader. The connection to a partitioned leader may stay
     /// open without answers for much longer.
-    async fn wait_until_replaced(&self, leader: MemberId) {
+    async fn wait_until_replaced(&self, leader: MemberId, grace: Duration) {
         self.event_loop.wait_for_other_leader(leader).await;
-        tokio::time::sleep(REPLACED_LEADER_GRACE).await;
+        tokio::time::sleep(grace).await;
     }
 }
 
