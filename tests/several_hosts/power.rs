@@ -60,9 +60,16 @@ fn service_returns_with_its_data_after_one_host_and_after_all_hosts_lose_power()
     hosts.wait_until_up();
     let timeline = wait_for("the outage in the timeline", SOON, || {
         let timeline = hosts.cluster.ok(&["events", "-A", "--timeline"]);
-        if timeline.contains("all hosts were down: for 1h") { Ok(timeline) } else { Err(timeline) }
+        let has_boots = (1..=3).all(|host| {
+            timeline.lines().any(|line| line.contains(&format!("host-{host}")) && line.contains("has booted"))
+        });
+        if has_boots && timeline.contains("all hosts were down: for 1h") {
+            Ok(timeline)
+        } else {
+            Err(timeline)
+        }
     });
-    assert!(timeline.matches("has booted").count() >= 3 && !timeline.contains("crash loop"), "{timeline}");
+    assert!(!timeline.contains("crash loop"), "{timeline}");
     hosts.cluster.ok(&["rollout", "restart", "db", "--wait"]);
     wait_for_rows(4);
     hosts.end();

@@ -509,7 +509,11 @@ impl Session {
             (health.symptoms.booted_ago, health.symptoms.off_for) = (Some(boot.ago()), boot.off_for());
         }
         health.symptoms.facts = Some(self.facts());
-        health.symptoms.changes = std::mem::take(&mut self.host.symptoms.lock().changes);
+        // A server that does not lead drops the first heartbeat with its session.
+        health.symptoms.changes = match self.has_leader {
+            true => std::mem::take(&mut self.host.symptoms.lock().changes),
+            false => Vec::new(),
+        };
         Some(Usage { obstacle: self.host.network_problem(), health, ..used })
     }
 
