@@ -467,6 +467,8 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "monitoring/cluster.rs",
     "leader/notifications/courier.rs",
     "leader/backups/mod.rs",
+    "leader/full_disks.rs",
+    "control/logs/expired.rs",
     "leader/image_copies.rs",
     "leader/preview_expiry.rs",
     "leader/timeline.rs",

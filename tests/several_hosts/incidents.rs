@@ -129,7 +129,7 @@ fn an_update_fails_if_it_crashes_after_seconds_or_answers_only_with_errors() {
     let shop = deploy(
         &hosts,
         "environment: [DB]
-  worker: {<<: *idle, command: sh -c 'sleep ${RUN:-9999}; exit 1'}",
+  worker: {<<: *idle, command: [sh, -c, 'sleep ${RUN:-9999}; exit 1']}",
     );
     shop.says("RUN=4 wharf up -d", 3, &["exited 1 twice without staying ready for 10s", "rolled back"]);
     shop.ok("sed -i 's|port: 8000|&, path: /cgi-bin/page|' compose.yaml; wharf up -d");

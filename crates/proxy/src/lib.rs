@@ -36,6 +36,7 @@ mod tls;
 mod tunnel;
 mod upload;
 mod users;
+mod usual;
 mod worker;
 
 use std::{

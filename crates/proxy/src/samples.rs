@@ -10,8 +10,8 @@ use model::{Rise, RiseOf};
 
 use crate::{
     alarm::duration,
-    core::usual::Usual,
     counters::{Verdict, Verdicts},
+    usual::Usual,
 };
 
 /// Clients are told apart by a hash of their address, so that memory is constant.

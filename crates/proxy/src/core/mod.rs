@@ -13,7 +13,6 @@ pub(crate) mod proxy_protocol;
 pub(crate) mod retry;
 pub(crate) mod rewrite;
 pub(crate) mod rule;
-pub(crate) mod usual;
 
 use hyper::{HeaderMap, header::HeaderName};
 

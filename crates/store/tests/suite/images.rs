@@ -111,7 +111,7 @@ fn a_full_disk_gives_up_only_images_that_no_revision_and_no_imminent_deploy_need
     let Cluster { mut state, observed } = Cluster::new(&[&[1, 2, 4, 5, 6, 7, 8, 9]]);
     (1..=9).for_each(|number| push(&mut state, &format!("shop/app:{number}"), number));
     for number in [4, 6, 7] {
-        let mut app = apply_of("app", spec(1, 1, &[]));
+        let mut app = apply_of("app", spec(number.into(), 1, &[]));
         app.spec.template.main.image.digest = Some(digest(number));
         app.spec.template.main.image.reference = "wharf.internal/shop/app:2".to_owned();
         state.say(Command::Apply(app)).unwrap();
