@@ -110,6 +110,7 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
     }
     if old.is_idle()
         && !holding::keeps(draft, old)
+        && !may_be_needed_again(draft, old)
         && !has_returned(draft, old)
         && !is_bound_by_volumes(draft, old)
     {
@@ -131,6 +132,22 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
         true => MayStop::BlockedByAvailability,
         false => MayStop::NotYet,
     }
+}
+
+/// Whether a replica has lost its readiness during a start-first rollout whose new replicas have started, but none of which
+/// has become available. It may recover, and they may never work.
+fn may_be_needed_again(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
+    let has_started = |new: &SlotReplica<'_>| draft.is_kept_at_target(new) && !new.is_being_prepared();
+    let lost_at = draft.observations.lost_readiness_at(old.id);
+    draft.rollout.phase == RolloutPhase::Progressing
+        && draft.rollout.available == 0
+        && global::order_of(draft, old.slot) == UpdateOrder::StartFirst
+        && old.revision != draft.target
+        && draft.is_stable(old.revision)
+        && !old.has_failed()
+        && !old.eviction.needs_replacement()
+        && lost_at.is_some_and(|at| at > draft.rollout.started_at)
+        && draft.replicas().any(has_started)
 }
 
 /// Whether a replica was placed on its drained node because a transfer had failed. It is not ready at first, but its
