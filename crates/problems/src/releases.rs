@@ -8,12 +8,20 @@ const RECENT: Millis = Millis::from_secs(24 * 3_600);
 
 /// Describes an event if it began the deploy that the service runs, and that deploy has a predecessor.
 pub(super) fn deploy(service: &Service, event: &EventKind) -> Option<String> {
-    let EventKind::RolloutStarted { to: started, .. } = event else { return None };
-    let Release { number, from, to, .. } = service.last_release.as_ref()?;
+    let EventKind::RolloutStarted { from: Some(from), to } = *event else { return None };
     let key = &service.key;
-    (from.is_some_and(|from| from != *to) && [to, started] == [&service.revision; 2]).then(|| {
-        format!("the deploy of revision {to} of {key}, which `wharf rollout undo {key} --release={number}` takes back")
-    })
+    let option = match service.last_release {
+        _ if to != service.revision => return None,
+        Some(Release { number, from: Some(before), to: after, .. }) if before != after && after == to => {
+            format!("--release={number}")
+        }
+        // A later apply has only scaled the service, or changed its settings.
+        _ if from < to => format!("--to {from}"),
+        _ => return None,
+    };
+    Some(format!(
+        "the deploy of revision {to} of {key}, which `wharf rollout undo {key} {option}` takes back"
+    ))
 }
 
 /// Continues the reason for the crashes of a revision with its deploy, if that is recent.
