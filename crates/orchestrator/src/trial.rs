@@ -2,8 +2,8 @@
 //! only with errors also fails on a site without visitors.
 //!
 //! Each revision normally gets one request. If only the new one answers with an error, both are asked again until it
-//! recovers, the old one fails too, or the error has lasted. Old replicas stay meanwhile. A missing answer proves
-//! nothing, and neither does an error that visitors do not get.
+//! recovers, the old one fails too, or the error has lasted. Old replicas stay meanwhile. A missing answer counts
+//! as an error. One that visitors do not get proves nothing.
 
 use model::{BackendProtocol, FeatureLevel, Millis, RevisionNumber, Route, Timestamp, Tls, TrialRequest};
 use store::Asked;
@@ -42,7 +42,11 @@ pub(crate) fn next(draft: &Draft<'_>) -> Option<Next> {
     let Some(old) = trial.old else { return ask(old_revision) };
     let old_status = old.status.filter(|status| !is_error(*status))?;
     let Some(new) = trial.new else { return ask(draft.target) };
-    let new_status = new.status.filter(|status| is_error(*status))?;
+    let error = match new.status {
+        Some(status) if !is_error(status) => return None,
+        Some(status) => format!("status {status}"),
+        None => format!("no answer within {}", TrialRequest::TIMEOUT),
+    };
     if draft.now >= new.last_at + INTERVAL {
         return ask(old_revision).filter(|_| old.last_at <= new.last_at).or_else(|| ask(draft.target));
     }
@@ -50,7 +54,7 @@ pub(crate) fn next(draft: &Draft<'_>) -> Option<Next> {
         return Some(Next::Wait(new.last_at + INTERVAL));
     }
     Some(Next::Fail(format!(
-        "GET {} gets status {new_status} from revision {}, but got {old_status} from revision {old_revision}",
+        "GET {} gets {error} from revision {}, but got {old_status} from revision {old_revision}",
         route.name(),
         draft.target
     )))
@@ -82,10 +86,10 @@ fn is_error(status: u16) -> bool {
 
 fn has_lasted(draft: &Draft<'_>, old: Asked, new: Asked) -> bool {
     // Programs, and the web servers in front of them, answer so while they start.
-    let may_be_starting = matches!(new.status, Some(502..=504));
+    let may_be_starting = matches!(new.status, None | Some(502..=504));
     let patience = if may_be_starting { draft.service.spec.update.healthy_deadline } else { LASTING };
     // Only the old revision can show that a database which restarts is not the cause.
-    let is_compared = new.last_at.since(old.last_at) < LOST_AFTER;
+    let is_compared = new.last_at.since(old.last_at) <= LOST_AFTER;
     new.last_at.since(new.since) >= patience
         && (is_compared || !startup::other_services_start(draft, |_| true))
 }
