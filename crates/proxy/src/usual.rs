@@ -1,25 +1,28 @@
 //! Learns a route's usual share of failed or slow requests, and notices a lasting rise. Start at [`Usual::add`].
 //!
-//! Samples are judged in blocks, and several high blocks in a row are a rise. So a short outage is none, however complete,
-//! and a quiet site needs as many requests for a verdict as a busy one. The proxy keeps this knowledge, because it
-//! outlasts leaders and agents.
+//! The test is a CUSUM of likelihood ratios, between the usual share and a much higher one. So a quiet site needs as many
+//! requests for a verdict as a busy one. The evidence grows at a limited speed, so that a short fault is no rise. The
+//! proxy keeps this knowledge, because it outlasts leaders and agents.
 
 use model::{Rise, RiseOf};
 
-/// A block has at least this many seconds. It also has this many samples, unless it is high without the missing ones.
-const BLOCK: u32 = 15;
-/// The number of high blocks in a row that are a rise. Half as many others end it.
-const HIGH_BLOCKS: u32 = 4;
-/// The number of blocks, at least a day, after which a rise is the new usual share.
-const ADOPTED_AFTER: u32 = 24 * 3_600 / BLOCK;
-/// The mean in percent up to which no block is high. One sample with nothing but failures stays below it.
-const FLOOR: u32 = 7;
-/// The errors in percent from which a block is an outage. The leader reports those sooner, and knows their end sooner.
-const OUTAGE: u32 = 90;
-/// The seconds without a bad request after which high blocks are forgotten. A quiet site needs hours for a usual block.
-const FORGOTTEN_AFTER: u32 = 600;
+/// The evidence for a rise. Chance reaches it in about one of a million ascents. The rise ends at half of it.
+const CONVINCING: f64 = 14.0;
+/// The evidence that can be added at once, and in each second. So a rise takes at least 44 seconds.
+const LEAP: f64 = 3.0;
+const PER_SECOND: f64 = 0.25;
+/// The number of samples that are learned before any is judged.
+const FIRST_SAMPLES: u32 = 15;
 /// The number of samples from which earlier ones lose weight.
 const MEMORY: u32 = 20_000;
+/// The number of samples in a row with nearly only errors that is an outage. The leader reports that, and its end, sooner.
+const OUTAGE_SAMPLES: u32 = 10;
+/// The seconds without a bad request after which evidence is forgotten. A quiet site needs hours to refute it.
+const FORGOTTEN_AFTER: u32 = 600;
+/// The seconds after which a rise is the new usual share.
+const ADOPTED_AFTER: u32 = 24 * 3_600;
+/// The usual percentage from which a route is slow by design. Only its long polls remain when its visitors are idle.
+const SLOW_BY_DESIGN: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Samples {
@@ -40,102 +43,98 @@ impl Samples {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usual {
     of: RiseOf,
-    /// The blocks that were not high.
     usual: Samples,
-    block: Samples,
-    block_seconds: u32,
-    /// The high blocks since the last usual one, or since the beginning of the rise.
-    high: Samples,
-    high_blocks: u32,
-    /// The blocks since the last high one.
-    low_blocks: u32,
+    ascent: Ascent,
     /// The seconds since the last bad request.
     good_seconds: u32,
+    outage_samples: u32,
+}
+
+/// The time since the evidence was 0.
+#[derive(Clone, Copy, Debug, Default)]
+struct Ascent {
+    samples: Samples,
+    seconds: u32,
+    evidence: f64,
+    /// How far the speed limit lets the evidence exceed `LEAP`.
+    allowance: f64,
+    peak: f64,
 }
 
 impl Usual {
     pub fn new(of: RiseOf) -> Usual {
-        let none = Samples::default();
-        Usual {
-            of,
-            usual: none,
-            block: none,
-            block_seconds: 0,
-            high: none,
-            high_blocks: 0,
-            low_blocks: 0,
-            good_seconds: 0,
-        }
+        Usual { of, usual: Samples::default(), ascent: Ascent::default(), good_seconds: 0, outage_samples: 0 }
     }
 
     /// Adds one second, with its share in percent if it had requests.
     pub fn add(&mut self, percent: Option<u8>) {
-        self.block_seconds = self.block_seconds.saturating_add(1);
         self.good_seconds = if percent > Some(0) { 0 } else { self.good_seconds.saturating_add(1) };
+        self.ascent.pass_second();
         if self.good_seconds == FORGOTTEN_AFTER {
-            self.end_rise();
+            self.end_ascent();
+        } else if self.ascent.seconds == ADOPTED_AFTER {
+            self.usual = std::mem::take(&mut self.ascent).samples;
         }
         let Some(percent) = percent else { return };
-        self.block = self.block.plus(Samples { count: 1, percent_sum: percent.into() });
-        let is_high =
-            self.limit().is_some_and(|limit| self.block.percent_sum > limit * self.block.count.max(BLOCK));
-        if self.block_seconds < BLOCK || self.block.count < BLOCK && !is_high {
+        let is_outage = self.of == RiseOf::Errors && percent >= 90;
+        self.outage_samples = if is_outage { self.outage_samples.saturating_add(1) } else { 0 };
+        if self.outage_samples >= OUTAGE_SAMPLES {
+            self.ascent = Ascent::default();
             return;
         }
-        let block = std::mem::take(&mut self.block);
-        self.block_seconds = 0;
-        if self.of == RiseOf::Errors && block.count >= BLOCK && block.mean() >= OUTAGE {
-            self.end_rise();
-        } else if is_high {
-            self.add_high(block);
-        } else {
-            self.add_low(block);
+        self.ascent.add(percent, self.log_ratio(percent));
+        let least = if self.ascent.peak >= CONVINCING { CONVINCING / 2.0 } else { 0.0 };
+        if self.ascent.evidence <= least {
+            self.end_ascent();
         }
     }
 
     /// Returns `None` after a second without bad requests, so that good ones never renew a report.
     pub fn rise(&self) -> Option<Rise> {
-        let (percent, usual_percent) = (self.high.mean() as u8, self.usual.mean() as u8);
-        (self.high_blocks >= HIGH_BLOCKS && self.good_seconds == 0).then_some(Rise {
+        let (percent, usual_percent) = (self.ascent.samples.mean() as u8, self.usual.mean() as u8);
+        (self.ascent.peak >= CONVINCING && self.good_seconds == 0).then_some(Rise {
             of: self.of,
             percent,
             usual_percent,
         })
     }
 
-    /// Returns the highest mean of a usual block, in percent. `None` before the first block.
-    fn limit(&self) -> Option<u32> {
-        // Requests that are slow by design, such as long polls, are all that remains when the visitors are idle.
-        let factor = match self.of {
-            RiseOf::Errors => 3,
-            RiseOf::SlowResponses => 20,
-        };
-        // After n samples without a failure, a share of 3/n is still plausible.
-        Some(FLOOR + (factor * self.usual.percent_sum + 300).checked_div(self.usual.count)?)
+    /// Returns the evidence of one sample.
+    fn log_ratio(&self, percent: u8) -> f64 {
+        let is_slow_by_design = self.of == RiseOf::SlowResponses && self.usual.mean() >= SLOW_BY_DESIGN;
+        // Two further bad samples stand for those that chance has kept away so far.
+        let usual =
+            (f64::from(self.usual.percent_sum + 200) / f64::from(100 * self.usual.count.max(1))).max(0.01);
+        let risen = 3.0 * usual + 0.1;
+        if self.usual.count < FIRST_SAMPLES || is_slow_by_design || risen >= 1.0 {
+            return 0.0;
+        }
+        let share = f64::from(percent) / 100.0;
+        share * (risen / usual).ln() + (1.0 - share) * ((1.0 - risen) / (1.0 - usual)).ln()
     }
 
-    fn add_high(&mut self, block: Samples) {
-        (self.high, self.high_blocks, self.low_blocks) = (self.high.plus(block), self.high_blocks + 1, 0);
-        if self.high_blocks == ADOPTED_AFTER {
-            self.usual = self.high;
-            self.end_rise();
+    /// Learns the samples of the ascent, unless they were probably those of a fault.
+    fn end_ascent(&mut self) {
+        let Ascent { samples, peak, .. } = std::mem::take(&mut self.ascent);
+        if peak < CONVINCING / 2.0 {
+            self.usual = self.usual.plus(samples);
         }
-    }
-
-    fn add_low(&mut self, block: Samples) {
-        self.low_blocks = self.low_blocks.saturating_add(1);
-        if self.high_blocks >= HIGH_BLOCKS && self.low_blocks < HIGH_BLOCKS / 2 {
-            return;
-        }
-        self.end_rise();
-        self.usual = self.usual.plus(block);
         if self.usual.count > MEMORY {
             self.usual = Samples { count: self.usual.count / 2, percent_sum: self.usual.percent_sum / 2 };
         }
     }
+}
 
-    fn end_rise(&mut self) {
-        (self.high, self.high_blocks) = (Samples::default(), 0);
+impl Ascent {
+    fn pass_second(&mut self) {
+        self.seconds += u32::from(self.samples.count > 0);
+        self.allowance = (self.allowance + PER_SECOND).min(self.evidence).min(CONVINCING);
+    }
+
+    fn add(&mut self, percent: u8, log_ratio: f64) {
+        self.samples = self.samples.plus(Samples { count: 1, percent_sum: percent.into() });
+        self.evidence = (self.evidence + log_ratio).min(self.allowance + LEAP);
+        self.peak = self.peak.max(self.evidence);
     }
 }
 
@@ -161,9 +160,17 @@ mod tests {
     #[test]
     fn errors_that_last_above_the_usual_share_are_a_rise() {
         let (first, last) = rise(RiseOf::Errors, &[(600, 1, 1), (600, 1, 30), (600, 1, 1)]).unwrap();
-        assert!((645..750).contains(&first) && (1_180..1_260).contains(&last), "{first} to {last}");
+        assert!((644..750).contains(&first) && (1_180..1_260).contains(&last), "{first} to {last}");
         assert!(rise(RiseOf::Errors, &[(60, 1, 0), (150, 1, 40)]).is_some());
         assert!(rise(RiseOf::Errors, &[(3_600, 20, 0), (1_200, 20, 50)]).is_some());
+    }
+
+    #[test]
+    fn a_third_of_errors_is_noticed_within_three_minutes_at_one_request_in_three_seconds() {
+        for before in 40..80 {
+            let quiet = 9 * before;
+            assert!(rise(RiseOf::Errors, &[(quiet, 3, 0), (180, 3, 35)]).is_some(), "after {quiet} s");
+        }
     }
 
     #[test]
