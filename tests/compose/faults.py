@@ -10,9 +10,9 @@ from threading import Thread
 from typing import NamedTuple
 
 import promises as must
-from cluster import HOST, HOSTS, PATIENCE_S, expect, path_on, run
+from cluster import HOST, HOSTS, PATIENCE_S, expect, path_on, run, wait_for
 from images import write_image
-from shop import TIMEOUT_S, Shop
+from shop import ENTRANCES, TIMEOUT_S, Shop
 
 Action = Callable[[Shop, int], object]
 VOLUME = "/var/lib/wharf/agent/volumes/shop.data.*"
@@ -195,6 +195,11 @@ def stall_disk(shop: Shop, host: int) -> None:
     Thread(target=lambda: shop.cluster.wharf(*words, host=host % len(HOSTS) + 1, check=False), daemon=True).start()
 
 
+def await_usual_traffic(shop: Shop, _: int) -> None:
+    """Waits until each proxy has had some dozen requests, from which it learns what is usual."""
+    wait_for("earlier requests", lambda: expect(len(shop.client.answers) >= 50 * len(ENTRANCES), "too few"))
+
+
 NOTHING = steps()
 HIDE_TABLE = sql("ALTER TABLE IF EXISTS visits RENAME TO old")
 RESTORE_TABLE = sql("ALTER TABLE IF EXISTS old RENAME TO visits")
@@ -326,12 +331,13 @@ FAULTS = {
         prepare=visitors(is_paused=True),
     ),
     # Alarms
-    "web-flaky": Fault(On.WEB, *flag("flaky"), (must.announce("requests-fail"),)),
+    "web-flaky": Fault(On.WEB, *flag("flaky"), (must.announce("requests-fail"),), prepare=await_usual_traffic),
     "release-slow": Fault(
         On.DB,
         steps(visitors(timeout_s=12), lambda shop, _: shop.deploy(check=False, delay_s=8)),
         steps(deploy(), visitors()),
         (must.announce("shop/web"),),
+        prepare=await_usual_traffic,
     ),
     "spare-host-off": Fault(On.OTHER, *power(), (must.announce("node-lost"),), false_alarm="critical"),
     "outage-during-warning": Fault(
