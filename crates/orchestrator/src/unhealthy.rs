@@ -1,7 +1,8 @@
 //! Repairs replicas that were healthy and keep failing their health check. Start at [`repair`].
 //!
 //! A replica is first restarted in place, so that it keeps its files. If it does not become ready then, it is replaced, as
-//! in Swarm. A replacement that never becomes ready is left alone, so repairs that do not help end.
+//! in Swarm, unless its files may be the only copy of data. A replacement that never becomes ready is left alone, so
+//! repairs that do not help end.
 //!
 //! Only unready replicas are repaired, one at a time. The events of earlier repairs determine the backoff, so a new leader
 //! continues it.
@@ -98,8 +99,7 @@ impl<'a> Hung<'a> {
             draft.observations.lost_readiness_at(replica.id).filter(|at| *at > started + REPORT_DELAY);
         let (remedy, due) = match unhealthy_since {
             Some(since) => (Remedy::Restart, after_backoff(since)),
-            // The replacement of a script would not start.
-            None if was_restarted && template.restart.when == RestartWhen::Once => return None,
+            None if was_restarted && !may_replace(draft.service, template) => return None,
             // A program with data may be recovering it.
             None if was_restarted && template.mounts().any(Mount::keeps_writes) => {
                 (Remedy::Replace, started + deadline)
@@ -121,6 +121,15 @@ fn first_start(seen: &Observed) -> Millis {
         .ready
         .zip(seen.timeline.started)
         .map_or(Millis::ZERO, |(ready, started)| ready.since(started))
+}
+
+/// Whether a repair may discard the files of a replica. Clients reach any of several replicas, so those cannot keep data
+/// in their containers. A single one can.
+fn may_replace(service: &Service, template: &ReplicaTemplate) -> bool {
+    let is_interchangeable = service.spec.mode == Mode::Replicated && service.spec.replicas > 1;
+    // The replacement of a script would not start.
+    template.restart.when != RestartWhen::Once
+        && (is_interchangeable || service.spec.repairs.restart == RestartUnhealthy::Always)
 }
 
 fn is_allowed(service: &Service, template: &ReplicaTemplate, container: &ContainerObserved) -> bool {
