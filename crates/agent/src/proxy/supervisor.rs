@@ -159,8 +159,7 @@ impl Supervisor {
     fn check_reach(&mut self, leader: Leader) -> bool {
         let Some(Order { services, directory, .. }) = &self.order else { return false };
         let unreachable = self.host.paths.lock().avoided.clone();
-        let fails =
-            self.goal.serves && is_cut_off(self.node, services.values(), directory, &unreachable, leader);
+        let fails = self.goal.serves && is_cut_off(self.node, services, directory, &unreachable, leader);
         // The events of a node without a leader arrive late, so the second one states the duration.
         let change = match (self.cut_off_since, fails) {
             (None, false) | (Some(_), true) => return false,
