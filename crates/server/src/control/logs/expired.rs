@@ -6,7 +6,10 @@ use manager::View;
 use model::{EventKind, Millis, ServiceKey, listing::first_few};
 use proto::v1;
 
-use super::{reader::Reader, sources::Source};
+use super::{
+    reader::{Reader, gap_line},
+    sources::Source,
+};
 use crate::{clock, control::chosen::Chosen};
 
 /// Sends a notice for each service before the first line. It has the first time of the period.
@@ -29,12 +32,8 @@ pub(super) fn report(reader: &Reader, chosen: &[Chosen], found: &[Source], view:
         );
         let line = v1::LogLine {
             service: reader.names_services.then(|| key.into()),
-            container: "wharf".to_owned(),
-            stream: v1::OutputStream::Stderr.into(),
             unix_ns: since_ms.saturating_mul(1_000_000),
-            text: text.into(),
-            is_gap: Some(true),
-            ..v1::LogLine::default()
+            ..gap_line(text)
         };
         // The queue has no lines yet.
         let _ = reader.to_user.try_send(Ok(line));

@@ -110,17 +110,8 @@ impl Reader {
 
     /// Sends the user a line that says why the log of a replica ends.
     pub(super) async fn send_error(&self, source: &Source, slot: u32, status: &Status) {
-        let line = v1::LogLine {
-            replica: source.replica.0,
-            slot,
-            // Marks the line as a message of wharf, not of a container.
-            container: "wharf".to_owned(),
-            stream: v1::OutputStream::Stderr.into(),
-            unix_ns: crate::clock::wall().0 * 1_000_000,
-            text: format!("the logs of this replica cannot be read: {}", status.message()).into(),
-            is_gap: Some(true),
-            ..v1::LogLine::default()
-        };
+        let text = format!("the logs of this replica cannot be read: {}", status.message());
+        let line = v1::LogLine { replica: source.replica.0, slot, ..gap_line(text) };
         // Fails if the client has disconnected.
         let _ = self.to_user.send(Ok(self.named(source, line))).await;
     }
@@ -128,5 +119,17 @@ impl Reader {
     fn named(&self, source: &Source, line: v1::LogLine) -> v1::LogLine {
         let service = self.names_services.then(|| v1::ServiceKey::from(&source.service));
         v1::LogLine { service, revision: source.revision, ..line }
+    }
+}
+
+/// Returns a line of wharf, not of a container, which says that lines are missing.
+pub(super) fn gap_line(text: String) -> v1::LogLine {
+    v1::LogLine {
+        container: "wharf".to_owned(),
+        stream: v1::OutputStream::Stderr.into(),
+        unix_ns: crate::clock::wall().0 * 1_000_000,
+        text: text.into(),
+        is_gap: Some(true),
+        ..v1::LogLine::default()
     }
 }
