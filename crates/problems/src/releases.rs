@@ -31,8 +31,10 @@ pub(super) fn after_deploy(
     revision: RevisionNumber,
     now: Timestamp,
 ) -> Option<String> {
+    if revision != service.revision {
+        return None;
+    }
     let recent = view.state.all_events().rev().take_while(|event| now.since(event.at) < RECENT);
-    let mut own =
-        recent.filter(|event| event.service.as_ref() == Some(&service.key) && revision == service.revision);
+    let mut own = recent.filter(|event| event.service.as_ref() == Some(&service.key));
     Some(format!("; this follows {}", own.find_map(|event| deploy(service, &event.kind))?))
 }
