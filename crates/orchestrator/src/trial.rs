@@ -1,9 +1,9 @@
-//! The trial: asks the first route of a service of the old and of the new revision, so that a release that answers
-//! only with errors also fails on a site without visitors.
+//! The trial: the old and the new revision each get a request for the first route of the service. So a release that
+//! answers only with errors also fails on a site without visitors.
 //!
 //! Each revision normally gets one request. If only the new one answers with an error, both are asked again until it
 //! recovers, the old one fails too, or the error has lasted. Old replicas stay meanwhile. A missing answer counts
-//! as an error. One that visitors do not get proves nothing.
+//! as an error. The trial is skipped once the new revision has served a visitor.
 
 use model::{BackendProtocol, FeatureLevel, Millis, RevisionNumber, Route, Timestamp, Tls, TrialRequest};
 use store::Asked;

@@ -26,7 +26,7 @@ pub struct Asked {
     pub since: Timestamp,
     /// The time of the last request, or of its answer.
     pub last_at: Timestamp,
-    /// That of the last answer.
+    /// The HTTP status of the last answer. `None` before the first answer, and after a timeout.
     pub status: Option<u16>,
 }
 

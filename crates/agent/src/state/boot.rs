@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// returns later does not cause a second message.
 const NOTICE: Duration = Duration::from_secs(90);
 
-/// What the first agent after a boot knows about it.
+/// The times around a boot of the host. Only the first agent after the boot has them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Boot {
     at: Instant,
