@@ -170,7 +170,7 @@ pub use template::{Backoff, HostAddress, Port, ReplicaTemplate, RestartPolicy, R
 pub use token::{
     AccessRole, AccessToken, HostRole, JoinToken, RemainingUses, RoleBinding, Scope, SecretHash,
 };
-pub use trial::{TrialAnswer, TrialRequest};
+pub use trial::{TrialAnswer, TrialRequest, is_server_error};
 pub use trust::{ClusterTrust, HostTrust, Pin, PinError, RegistryLogin, SecretText};
 pub use value_set::{
     Content, EnvValue, MountedValues, SecretBytes, TextPart, TextTemplate, ValueRef, ValueSet, ValueSetKey,

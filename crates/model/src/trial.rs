@@ -23,3 +23,8 @@ pub struct TrialAnswer {
 impl TrialRequest {
     pub const TIMEOUT: crate::Millis = crate::Millis::from_secs(5);
 }
+
+/// Whether an HTTP status says that a program has failed. 501 and 505 only say that it does not understand the request.
+pub fn is_server_error(status: u16) -> bool {
+    status >= 500 && !matches!(status, 501 | 505)
+}

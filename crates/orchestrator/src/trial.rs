@@ -5,7 +5,10 @@
 //! recovers, the old one fails too, or the error has lasted. Old replicas stay meanwhile. A missing answer counts
 //! as an error. The trial is skipped once the new revision has served a visitor.
 
-use model::{BackendProtocol, FeatureLevel, Millis, RevisionNumber, Route, Timestamp, Tls, TrialRequest};
+use model::{
+    BackendProtocol, FeatureLevel, Millis, RevisionNumber, Route, Timestamp, Tls, TrialRequest,
+    is_server_error,
+};
 use store::Asked;
 
 use crate::{draft::Draft, error_rates, startup};
@@ -40,10 +43,10 @@ pub(crate) fn next(draft: &Draft<'_>) -> Option<Next> {
     }
     let ask = |revision| request(draft, route, revision).map(Next::Ask);
     let Some(old) = trial.old else { return ask(old_revision) };
-    let old_status = old.status.filter(|status| !is_error(*status))?;
+    let old_status = old.status.filter(|status| !is_server_error(*status))?;
     let Some(new) = trial.new else { return ask(draft.target) };
     let error = match new.status {
-        Some(status) if !is_error(status) => return None,
+        Some(status) if !is_server_error(status) => return None,
         Some(status) => format!("status {status}"),
         None => format!("no answer within {}", TrialRequest::TIMEOUT),
     };
@@ -77,11 +80,6 @@ fn can_be_asked(route: &Route) -> bool {
         && route.protocol != BackendProtocol::Http2
         && !route.backend_tls
         && route.max_errors != Some(100)
-}
-
-/// 501 and 505 only say that the program does not understand the request.
-fn is_error(status: u16) -> bool {
-    status >= 500 && !matches!(status, 501 | 505)
 }
 
 fn has_lasted(draft: &Draft<'_>, old: Asked, new: Asked) -> bool {

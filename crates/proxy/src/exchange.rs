@@ -132,8 +132,7 @@ impl Exchange {
         }
         let verdict = match status {
             CLIENT_LEFT if now - self.started < GAVE_UP => return,
-            // The client has asked for an unknown method or version.
-            501 | 505 => return,
+            500.. if !model::is_server_error(status) => return,
             CLIENT_LEFT | 500.. => Verdict::Failed,
             _ => Verdict::Answered,
         };
