@@ -1,0 +1,14 @@
+# The image of a member: PostgreSQL's official image, or one that builds on it, with Patroni and etcd.
+ARG BASE
+FROM ${BASE}
+RUN command -v apt-get || { echo 'BASE must be an image of Debian such as postgres:17, not of Alpine' >&2; exit 1; }
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends patroni python3-etcd python3-cryptography etcd-server etcd-client \
+    && rm -rf /var/lib/apt/lists/*
+COPY *.py /opt/member/
+# A checkout on Windows has other modes and line ends.
+RUN chmod -R 755 /opt/member && sed -i 's/\r$//' /opt/member/member.py \
+    && ln -s /opt/member/member.py /usr/local/bin/member && install -d -o postgres -g postgres /var/lib/member
+ENV PATRONICTL_CONFIG_FILE=/run/member/patroni.json
+ENTRYPOINT ["member"]
+CMD ["postgres"]
