@@ -174,6 +174,7 @@ fn running(replica: u64) -> v1::Observed {
         image_ready_unix_ms: Some(now),
         started_unix_ms: Some(now),
         ready_unix_ms: Some(now),
+        promoted_unix_ms: None,
     };
     v1::Observed {
         ipv6: None,
@@ -193,6 +194,7 @@ fn running(replica: u64) -> v1::Observed {
         }],
         message: None,
         longest_ready_ms: Some(0),
+        is_primary: false,
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,

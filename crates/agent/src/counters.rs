@@ -142,7 +142,7 @@ impl Counters {
                 self.exits.remove(&exit(service, container, cause));
             }
         }
-        for kind in [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness] {
+        for kind in ProbeKind::ALL {
             for succeeded in [false, true] {
                 self.probes.remove(&probe(service, kind, succeeded));
             }

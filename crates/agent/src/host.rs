@@ -37,6 +37,7 @@ mod restriction;
 mod run;
 mod server_ports;
 mod skeleton;
+mod stale_connections;
 mod supplies;
 mod tunnel_keys;
 mod ulimits;
@@ -140,6 +141,7 @@ pub(crate) struct Host {
     pub(crate) counters: Arc<Counters>,
     pub(crate) history: Arc<History>,
     service_routes: Arc<Mutex<host_network::ServiceRoutes>>,
+    watched_backends: Arc<Mutex<stale_connections::Watched>>,
     state: Arc<Mutex<HostState>>,
 }
 
@@ -275,6 +277,7 @@ impl Host {
             boot: None,
             counters: Default::default(),
             service_routes: Arc::default(),
+            watched_backends: Arc::default(),
             state,
         })
     }

@@ -152,7 +152,10 @@ async fn answer_request(
         Some(Request::Measure(v1::open::Measure {})) => measure::serve(host, stream).await,
         Some(Request::GetMetrics(v1::open::GetMetrics {})) => metrics::serve(host, stream, events).await,
         Some(Request::GetProxyStatus(v1::open::GetProxyStatus {})) => {
-            Ok(stream.send(Frame::ProxyStatus(crate::proxy::status(events).await)).await?)
+            let mut status = crate::proxy::status(events).await;
+            status.default_addresses =
+                crate::host::addresses::of_default_routes().map(|it| it.to_string()).collect();
+            Ok(stream.send(Frame::ProxyStatus(status)).await?)
         }
         Some(Request::AccessLog(request)) => {
             access_log::send(&host.config.access_log_dir(), request, stream).await

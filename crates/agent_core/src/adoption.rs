@@ -121,9 +121,8 @@ impl Replica {
                 return;
             }
         };
-        let probes = [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness];
-        let [has_startup, has_readiness, has_liveness] =
-            probes.map(|kind| self.probe_spec(index, kind).is_some());
+        let [has_startup, has_readiness, has_liveness, has_primary] =
+            ProbeKind::ALL.map(|kind| self.probe_spec(index, kind).is_some());
         // The earlier agent may have ended between a probe's verdict and the end of the container. The probes decide
         // again.
         let ready = ready || started_up && !has_readiness;
@@ -134,8 +133,9 @@ impl Replica {
             || if ready { Prober::steady(now) } else { self.first_prober(index, ProbeKind::Readiness, now) };
         let readiness = (has_readiness && started_up).then(resumed);
         let liveness = (has_liveness && started_up).then(|| Prober::steady(now));
+        let primary = (has_primary && started_up).then(|| Prober::steady(now));
         let healthy_since = ready.then(|| self.record.ready_since.unwrap_or(now));
-        self.live[index] = Live { startup, readiness, liveness, healthy_since, ..Live::default() };
+        self.live[index] = Live { startup, readiness, liveness, primary, healthy_since, ..Live::default() };
     }
 
     fn note_missed_start(&mut self, index: usize, exit: &Exit) {

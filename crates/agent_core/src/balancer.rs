@@ -16,7 +16,7 @@ use subnet::Policies;
 
 use crate::{
     action::Action,
-    endpoints::{OwnReplica, Services, add_represented, services},
+    endpoints::{OwnReplica, Services, add_represented, demote_unlisted, services},
     policies::policies,
     published::{Published, published},
     replica::{Drain, Registration, Replica},
@@ -66,6 +66,7 @@ impl Balancer {
         let staying = serving.clone().filter(|replica| !self.drains_early(replica));
         let mut services = services(staying, &self.directory, &self.unreachable);
         add_represented(&mut services, &replicas, &self.directory);
+        demote_unlisted(&mut services, &replicas, &self.directory);
         let ports = published(serving, &services, &self.directory, &self.unreachable);
         let policies = policies(replicas.iter(), &self.directory).map(Arc::new);
         let wanted = Order { ports, services: Arc::new(services), policies };

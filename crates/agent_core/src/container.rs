@@ -300,7 +300,7 @@ impl Replica {
             // A container with a pending end waits for the drain of its replica.
             (Stage::Running { .. }, None) if !runs || live.pending_end.is_some() => None,
             (Stage::Running { .. }, None) => {
-                let probers = [&live.startup, &live.readiness, &live.liveness];
+                let probers = [&live.startup, &live.readiness, &live.liveness, &live.primary];
                 let probes = probers.into_iter().flatten().filter_map(Prober::wake);
                 probes.chain(self.streak_ends_at(index)).min()
             }

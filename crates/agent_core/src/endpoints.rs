@@ -5,6 +5,9 @@
 //! keeps only the replicas of this node, if there are any: the preference never changes the share of a revision.
 //!
 //! With `serveUnready`, running replicas take the place of ready ones while there are none, except for the proxy.
+//! Replicas with a check for the primary have no such fallbacks ([`primary`]).
+
+mod primary;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +16,14 @@ use std::{
 };
 
 use model::{
-    Directory, ListedReplica, ListedService, NodeId, ObservedIpv6, Phase, RevisionNumber, ServiceKey, Slot,
-    Split,
+    Directory, ListedReplica, ListedService, NodeId, ObservedIpv6, Phase, ReplicaRole, RevisionNumber,
+    ServiceKey, Slot, Split,
 };
 use subnet::Share;
 
 use crate::record::Record;
+use primary::choose_primaries;
+pub(crate) use primary::demote_unlisted;
 
 pub(super) type Services = BTreeMap<ServiceKey, ServiceEndpoints>;
 
@@ -39,7 +44,7 @@ pub struct ServiceEndpoints {
     pub slots: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The revision of each ready replica, including those without a share of the traffic.
     pub revisions: BTreeMap<Ipv4Addr, RevisionNumber>,
-    /// The replicas that are not ready yet.
+    /// The replicas that are not ready yet, and those with a check for the primary.
     pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The revision of each replica that gets connections although it is not ready.
     pub unready: BTreeMap<Ipv4Addr, RevisionNumber>,
@@ -49,6 +54,10 @@ pub struct ServiceEndpoints {
     pub preferred: BTreeSet<Ipv4Addr>,
     /// The replicas whose connections come from the virtual address, including those that start or stop.
     pub represented: BTreeSet<Ipv4Addr>,
+    /// The replicas that are not the primary, so that connections to them through the service have to end.
+    pub demoted: BTreeSet<Ipv4Addr>,
+    /// The primary, unless replicas without the check serve beside it.
+    pub sole_primary: Option<Ipv4Addr>,
 }
 
 impl ServiceEndpoints {
@@ -125,6 +134,7 @@ pub(super) fn services<'a>(
         (key.clone(), ServiceEndpoints { listed: Arc::clone(listed), ..ServiceEndpoints::default() })
     };
     let mut services: Services = directory.services().iter().map(listed).collect();
+    let mut own = Vec::new();
     for replica in replicas
         .filter(|replica| replica.record.phase < Phase::Stopping && !replica.record.carried_out.stops())
     {
@@ -135,6 +145,7 @@ pub(super) fn services<'a>(
                 slot: assignment.slot,
                 address,
                 is_ready: replica.record.ready_since.is_some(),
+                role: replica.record.role(),
                 has_ipv6: replica.ipv6.is_some(),
                 revision: replica.record.listed_revision,
             };
@@ -145,17 +156,21 @@ pub(super) fn services<'a>(
             if replica.record.phase < Phase::Running {
                 endpoints.unready.remove(&address);
             }
+            own.push(listed);
         }
     }
     let elsewhere = directory.nodes().iter().filter(|(_, listing)| listing.subnet.is_some());
     let (silent, answering): (Vec<_>, Vec<_>) = elsewhere.partition(|(node, _)| unreachable.contains(node));
-    for replica in answering.iter().flat_map(|(_, listing)| &listing.replicas) {
+    let answering = answering.iter().flat_map(|(_, listing)| &listing.replicas);
+    let silent = silent.iter().flat_map(|(_, listing)| &listing.replicas);
+    for replica in answering.clone() {
         add_replica(&mut services, replica);
     }
+    choose_primaries(&mut services, own.iter().chain(answering), silent.clone());
     let is_served = |service: &ServiceKey| services.get(service).is_some_and(|of| !of.released().is_empty());
-    let silent = silent.iter().flat_map(|(_, listing)| &listing.replicas);
+    let unchecked = silent.filter(|replica| replica.role == ReplicaRole::Unchecked);
     let fallback: Vec<_> =
-        silent.filter(|replica| replica.is_ready && !is_served(&replica.service)).collect();
+        unchecked.filter(|replica| replica.is_ready && !is_served(&replica.service)).collect();
     for replica in fallback {
         add_replica(&mut services, replica);
     }
@@ -163,6 +178,7 @@ pub(super) fn services<'a>(
         if !service.unready.is_empty() && !service.released().is_empty() {
             service.unready.clear();
         }
+        service.hold_without_primary();
     }
     services
 }
@@ -196,11 +212,14 @@ pub(super) fn listed_members(directory: &Directory) -> impl Iterator<Item = (&Se
 fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a mut ServiceEndpoints {
     // The directory may not have the service yet.
     let endpoints = services.entry(replica.service.clone()).or_default();
-    let slots = if replica.is_ready { &mut endpoints.slots } else { &mut endpoints.starting };
+    let is_unchecked = replica.role == ReplicaRole::Unchecked;
+    let serves = replica.is_ready && is_unchecked;
+    let slots = if serves { &mut endpoints.slots } else { &mut endpoints.starting };
     slots.entry(replica.slot).or_default().insert(replica.address);
-    if replica.is_ready {
+    let listed = &endpoints.listed;
+    if serves {
         endpoints.revisions.insert(replica.address, replica.revision);
-    } else if endpoints.listed.serve_unready && (!endpoints.listed.holds || endpoints.listed.admits_peers) {
+    } else if is_unchecked && listed.serve_unready && (!listed.holds || listed.admits_peers) {
         endpoints.unready.insert(replica.address, replica.revision);
     }
     if replica.has_ipv6 && endpoints.listed.dual_stack {

@@ -219,14 +219,19 @@ pub enum ProbeKind {
     Startup,
     Readiness,
     Liveness,
+    Primary,
 }
 
 impl ProbeKind {
+    pub const ALL: [ProbeKind; 4] =
+        [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness, ProbeKind::Primary];
+
     pub fn as_str(self) -> &'static str {
         match self {
             ProbeKind::Startup => "startup",
             ProbeKind::Readiness => "readiness",
             ProbeKind::Liveness => "liveness",
+            ProbeKind::Primary => "primary",
         }
     }
 }

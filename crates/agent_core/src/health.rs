@@ -1,7 +1,8 @@
 //! Probe results and storage limits of running containers.
 //!
-//! A startup probe delays other containers, and a readiness probe only changes readiness. Failed startup and liveness
-//! probes end the container after its replica is drained, and so does a container that has written too much.
+//! A startup probe delays other containers, a readiness probe only changes readiness, and the probe `primary` the role.
+//! Failed startup and liveness probes end the container after its replica is drained, and so does a container that has
+//! written too much.
 
 use model::{Bytes, CheckTiming, Millis, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
 
@@ -39,7 +40,7 @@ impl Replica {
     }
 
     fn probe_if_due(&mut self, index: usize, now: Timestamp, out: &mut Effects) {
-        for kind in [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness] {
+        for kind in ProbeKind::ALL {
             if self.prober(index, kind).is_some_and(|prober| prober.begin(now)) {
                 self.probe(index, kind, now, out);
             }
@@ -52,6 +53,7 @@ impl Replica {
             ProbeKind::Startup => live.startup.as_mut(),
             ProbeKind::Readiness => live.readiness.as_mut(),
             ProbeKind::Liveness => live.liveness.as_mut(),
+            ProbeKind::Primary => live.primary.as_mut(),
         }
     }
 
@@ -109,6 +111,12 @@ impl Replica {
             (ProbeKind::Startup, Verdict::Succeeds) => self.startup_succeeded(index, now),
             (ProbeKind::Readiness, Verdict::Succeeds) => self.set_ready(index, true, now),
             (ProbeKind::Readiness, Verdict::Fails(_)) => self.set_ready(index, false, now),
+            (ProbeKind::Primary, Verdict::Succeeds) if self.record.is_primary => {}
+            (ProbeKind::Primary, Verdict::Succeeds) => {
+                self.record.is_primary = true;
+                self.record.timeline.promoted = Some(now);
+            }
+            (ProbeKind::Primary, Verdict::Fails(_)) => self.record.is_primary = false,
             (ProbeKind::Startup, Verdict::Fails(_)) if has_timing => {}
             (ProbeKind::Startup | ProbeKind::Liveness, Verdict::Fails(detail)) => {
                 self.end_after_drain(index, EndingReason::Probe { kind, detail }, now);
@@ -193,7 +201,7 @@ impl Replica {
         self.record.assignment.check_timing.get(&self.spec(index).name).copied()
     }
 
-    /// Starts readiness and liveness probes, after the startup probe if there is one.
+    /// Starts the other probes, after the startup probe if there is one.
     pub(super) fn begin_steady_probes(&mut self, index: usize, now: Timestamp) {
         let readiness = self
             .probe_spec(index, ProbeKind::Readiness)
@@ -202,6 +210,7 @@ impl Replica {
         let liveness = liveness.map(|probe| Prober::steady(now + probe.interval));
         self.live[index].readiness = readiness;
         self.live[index].liveness = liveness;
+        self.live[index].primary = self.probe_spec(index, ProbeKind::Primary).map(|_| Prober::eager(now));
     }
 
     /// Returns the time at which the container will have been healthy long enough to reset its restart backoff.
@@ -218,6 +227,7 @@ impl Replica {
             ProbeKind::Readiness if self.is_attempt() => None,
             ProbeKind::Readiness => health.readiness.clone().or_else(|| self.image_probe(index)),
             ProbeKind::Liveness => health.liveness.clone(),
+            ProbeKind::Primary => health.primary.clone(),
         }
     }
 

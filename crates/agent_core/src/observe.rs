@@ -46,6 +46,7 @@ impl Replica {
             // A reported replica may receive requests immediately, so it must already be in the load balancer.
             ready_since: record.ready_since.filter(|_| self.is_reachable()),
             longest_ready: record.longest_ready,
+            is_primary: record.is_primary,
             timeline: record.timeline,
             address: record.address,
             ipv6: self.ipv6(),

@@ -121,12 +121,14 @@ fn add_other_nodes<'a>(
         for endpoint in listing.endpoints.iter().flatten() {
             let replica = replicas.get(endpoint.backend.ip());
             let revision = replica.map_or(RevisionNumber(0), |replica| replica.revision);
+            let service = replica.and_then(|replica| services.get(&replica.service));
+            let is_admitted = replica.zip(service).is_none_or(|(it, of)| of.admits(it.role, &it.address));
             offers.push(Offer {
                 protocol: endpoint.protocol,
                 address: only_address(endpoint.address),
                 ports: port_range(endpoint.published, endpoint.count),
-                service: replica.and_then(|replica| services.get(&replica.service)),
-                candidate: Some(Candidate {
+                service,
+                candidate: is_admitted.then_some(Candidate {
                     backend: endpoint.backend,
                     revision,
                     accepts_ipv6: endpoint.accepts_ipv6,
@@ -155,7 +157,9 @@ fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &Ow
     let assignment = &replica.record.assignment;
     let service = services.get(&assignment.service);
     let address = replica.address.filter(|address| {
-        replica.record.ready_since.is_some() || service.is_some_and(|of| of.publishes_unready(address))
+        let is_admitted = service.is_none_or(|of| of.admits(replica.record.role(), address));
+        replica.record.ready_since.is_some() && is_admitted
+            || service.is_some_and(|of| of.publishes_unready(address))
     });
     let ipv6 = replica.ipv6.as_ref();
     for own in &assignment.template.ports {

@@ -5,8 +5,8 @@
 use std::net::Ipv4Addr;
 
 use model::{
-    Assignment, CheckTiming, Desired, Exit, Instruction, Millis, Phase, Probe, ReplicaId, RevisionNumber,
-    Timeline, Timestamp,
+    Assignment, CheckTiming, Desired, Exit, Instruction, Millis, Phase, Probe, ReplicaId, ReplicaRole,
+    RevisionNumber, Timeline, Timestamp,
 };
 
 /// The durable state of one replica.
@@ -23,6 +23,8 @@ pub struct Record {
     pub ready_since: Option<Timestamp>,
     /// See [`model::Observed::longest_ready`]. `None` if the replica was created by an agent that did not measure it.
     pub longest_ready: Option<Millis>,
+    /// See [`model::Observed::is_primary`]. It is stored, so that a restart of the agent resets no connection.
+    pub is_primary: bool,
     /// The time of the first stop signal. SIGKILL follows one grace period later, even if the agent restarts.
     pub ending_since: Option<Timestamp>,
     /// The replica is no longer assigned. Its record is deleted after its removal.
@@ -85,6 +87,7 @@ impl Record {
             timeline: Timeline { received: Some(now), ..Timeline::default() },
             ready_since: None,
             longest_ready: Some(Millis::ZERO),
+            is_primary: false,
             ending_since: None,
             dropped: false,
             failure: None,
@@ -96,11 +99,16 @@ impl Record {
         self.assignment.replica
     }
 
+    pub(super) fn role(&self) -> ReplicaRole {
+        self.assignment.template.role(self.is_primary)
+    }
+
     /// Returns the latest time in the record. If the clock shows an earlier time, it was set back while no agent was
     /// running.
     pub fn latest(&self) -> Timestamp {
-        let Timeline { received, image_ready, started, ready } = self.timeline;
-        let of_replica = [received, image_ready, started, ready, self.ready_since, self.ending_since];
+        let Timeline { received, image_ready, started, ready, promoted } = self.timeline;
+        let of_replica =
+            [received, image_ready, started, ready, promoted, self.ready_since, self.ending_since];
         let of_containers = self.containers.iter().flat_map(|container| {
             let since = match container.stage {
                 Stage::Running { since, .. } => Some(since),

@@ -76,6 +76,7 @@ pub(super) struct Live {
     pub(super) startup: Option<Prober>,
     pub(super) readiness: Option<Prober>,
     pub(super) liveness: Option<Prober>,
+    pub(super) primary: Option<Prober>,
     /// The reason to end the container once its replica is drained: a failed probe or too much written data.
     pub(super) pending_end: Option<EndingReason>,
     /// Set from the stop signal until the exit.
@@ -177,6 +178,7 @@ pub(super) struct BalanceState {
     publishes: bool,
     has_started: bool,
     pub(super) serves: bool,
+    is_primary: bool,
     address: Option<Ipv4Addr>,
     ipv6: Option<ObservedIpv6>,
     requests_drain: bool,
@@ -347,6 +349,7 @@ impl Replica {
             publishes: self.record.phase < Phase::Removed,
             has_started: self.record.phase >= Phase::Running,
             serves: self.record.ready_since.is_some() && self.address().is_some(),
+            is_primary: self.record.is_primary,
             address: self.address().filter(|_| self.record.phase < Phase::Stopping),
             ipv6: self.ipv6(),
             requests_drain: self.drain == Drain::Requested,
@@ -404,6 +407,9 @@ impl Replica {
             }
         }
         self.settle_readiness(now);
+        // The role ends with the program that has claimed it.
+        let main = self.record.containers.last().map(|main| main.stage);
+        self.record.is_primary &= matches!(main, Some(Stage::Running { .. }));
     }
 
     fn prepare(&mut self, now: Timestamp, out: &mut Effects) {

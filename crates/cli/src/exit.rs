@@ -29,9 +29,9 @@ pub enum Code {
     AwaitsPromotion = 10,
     /// The replicas run, but a route has no certificate, or a proxy does not listen.
     RouteFailed = 11,
-    /// Used only by `status`: there are problems, and none is critical.
+    /// Used only by `status` and `host loss`: there are problems, and none is critical.
     Warnings = 12,
-    /// Used only by `status`.
+    /// Used only by `status` and `host loss`.
     CriticalProblems = 13,
     /// Used only by `exec`, if the command could not be run. Otherwise `exec` ends with the exit code of the command.
     NotRun = 125,

@@ -164,7 +164,7 @@ pub fn scheduling(found: &NodeView) -> Option<&'static str> {
     match found.node.scheduling {
         Scheduling::Open => None,
         Scheduling::Cordoned { .. } => Some("cordoned"),
-        Scheduling::Draining { .. } if found.replicas == 0 => Some("drained"),
+        Scheduling::Draining { .. } if found.replicas == 0 && !found.is_in_dns => Some("drained"),
         Scheduling::Draining { .. } => Some("draining"),
     }
 }

@@ -18,6 +18,7 @@ pub mod caller;
 pub mod deploy;
 pub mod exec_stream;
 pub mod history;
+pub mod host_loss;
 pub mod levels;
 pub mod log_stream;
 pub mod namespaces;

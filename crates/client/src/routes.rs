@@ -59,6 +59,7 @@ pub struct Setup {
     pub local_authority: Option<String>,
     /// The nodes that are to run a proxy. Empty while the cluster has no route.
     pub addresses: Vec<Ipv4Addr>,
+    pub kept_zones: Vec<model::KeptZone>,
 }
 
 /// Lists the routes of these namespaces or, without any, all that the caller may read.
@@ -95,10 +96,16 @@ pub async fn add_to(client: &mut Client, services: &mut [ServiceView]) -> Result
 
 /// Reads only stored state. Unlike [`list`], it does not wait for the nodes.
 pub async fn setup(client: &Client) -> Result<Setup, Error> {
-    let v1::GetProxyResponse { settings, local_authority, addresses_ipv4 } =
+    let v1::GetProxyResponse { settings, local_authority, addresses_ipv4, kept_zones } =
         client.cluster().get_proxy(v1::GetProxyRequest {}).await?.into_inner();
     let addresses = addresses_ipv4.into_iter().map(Ipv4Addr::from).collect();
-    Ok(Setup { settings: decoded(settings.unwrap_or_default().try_into())?, local_authority, addresses })
+    let kept_zones = decoded(kept_zones.into_iter().map(TryInto::try_into).collect())?;
+    Ok(Setup {
+        settings: decoded(settings.unwrap_or_default().try_into())?,
+        local_authority,
+        addresses,
+        kept_zones,
+    })
 }
 
 impl Routes {

@@ -99,6 +99,8 @@ pub struct NodeView {
     pub isolated: Option<String>,
     /// The packets of its replicas to nodes that also encrypt are encrypted.
     pub encrypts: bool,
+    /// DNS records of the cluster lead visitors to it, or resolvers may still have them.
+    pub is_in_dns: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -240,6 +242,11 @@ impl ReplicaView {
         self.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some())
     }
 
+    /// Whether the replica passes the probe `primary`, as far as its node can tell.
+    pub fn is_primary(&self) -> bool {
+        !self.is_node_down && self.observed.as_ref().is_some_and(|seen| seen.is_primary)
+    }
+
     fn read(found: v1::ReplicaStatus, nodes: &[NodeView]) -> Result<ReplicaView, DecodeError> {
         let replica: Replica = found.replica.unwrap_or_default().try_into()?;
         let node = nodes.iter().find(|node| Some(node.node.info.id) == replica.node);
@@ -266,6 +273,7 @@ impl NodeView {
             replicas: found.replicas,
             isolated: found.isolated,
             encrypts: found.encrypts,
+            is_in_dns: found.is_in_dns,
         })
     }
 

@@ -4,12 +4,15 @@
 //! `server/src/leader/backups` executes the tasks at the destination through agents. Each step can be interrupted and
 //! repeated, and a new leader finds all of them in the replicated state.
 //!
-//! For copies, read `transfers`, `removals` and `orders`. For the destination, start at [`Planner`].
+//! For copies, read `transfers`, `removals`, `orders` and `losses`. For the destination, start at [`Planner`].
 
 mod transfers;
 
 mod orders;
 mod removals;
+
+pub mod losses;
+pub mod members;
 
 mod planner;
 mod schedule;

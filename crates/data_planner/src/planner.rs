@@ -9,7 +9,7 @@ use model::{
 };
 use store::{BackupChange, ReportedCopies, State};
 
-use crate::{Now, due_at, restore_nodes, schedule::retry_at};
+use crate::{Now, due_at, members::backup_source, restore_nodes, schedule::retry_at};
 
 /// With two, one long transfer does not hold up all others.
 const TASKS_PER_NODE: usize = 2;
@@ -50,7 +50,19 @@ pub enum Work {
 impl Task {
     /// Returns the copy of a volume that the task reads.
     pub fn copy_of(&self, subject: &BackupSubject) -> Option<CopyId> {
-        copy_in(&self.state, subject)
+        self.copy_in(&self.state, subject)
+    }
+
+    /// Returns the volume that the task reads for a subject. For full members, it is the one on the task's node.
+    pub fn source_of(&self, subject: &BackupSubject) -> Option<VolumeKey> {
+        let key = subject.volume()?;
+        let all = self.state.member_volumes(key);
+        let there = all.iter().find(|it| it.key.name == key.name && self.node == Ok(it.current.node));
+        Some(there.filter(|_| self.state.is_fully_replicated(key)).map_or(key, |volume| &volume.key).clone())
+    }
+
+    fn copy_in(&self, state: &State, subject: &BackupSubject) -> Option<CopyId> {
+        Some(state.volumes().get(&self.source_of(subject)?)?.current.id)
     }
 
     /// Returns `false` once the task has to be cancelled.
@@ -61,7 +73,8 @@ impl Task {
                 state.backups().restore(subject).map(order) == restores.get(subject).map(order)
             }
             Work::Save(_) | Work::Check | Work::Prune => {
-                copy_in(state, subject) == self.copy_of(subject) && state.backups().restore(subject).is_none()
+                self.copy_in(state, subject) == self.copy_of(subject)
+                    && state.backups().restore(subject).is_none()
             }
         };
         state.backups().destination() == self.state.backups().destination()
@@ -88,10 +101,6 @@ impl Task {
     }
 }
 
-fn copy_in(state: &State, subject: &BackupSubject) -> Option<CopyId> {
-    Some(state.volumes().get(subject.volume()?)?.current.id)
-}
-
 impl Planner {
     pub fn new(cluster: ClusterId) -> Planner {
         Planner { cluster, running: Vec::new(), saved: None }
@@ -107,6 +116,7 @@ impl Planner {
                 .map(|failure| retry_at(failure, Backoff::from_secs(5, 60), now.wall));
             // The pruning of a full destination moves data without a delay.
             if retry.is_none_or(|at| at <= now.wall)
+                && restore.fetched_on.is_none()
                 && !self.runs(subject)
                 && !self.runs(&BackupSubject::Prune)
             {
@@ -176,19 +186,25 @@ impl Planner {
 
     fn begin_group(&mut self, cluster: ReportedCopies<'_>, key: &VolumeKey, now: Now) {
         let ReportedCopies { state, observed } = cluster;
-        let Some(node) = state.volumes().get(key).map(|volume| volume.current.node) else { return };
+        let slot = match state.is_fully_replicated(key).then(|| backup_source(cluster, key)) {
+            Some(None) => return,
+            chosen => chosen.flatten(),
+        };
+        let source = |key: &VolumeKey| VolumeKey { slot: slot.unwrap_or(key.slot), ..key.clone() };
+        let node_of = |key: &VolumeKey| Some(state.volumes().get(&source(key))?.current.node);
+        let Some(node) = node_of(key) else { return };
         let group = state.volume_group([key]).volumes;
         let volumes =
             group.iter().filter(|key| state.is_backed_up(key)).filter_map(|key| state.volumes().get(key));
-        let volumes: Vec<_> = volumes.filter(|volume| volume.current.node == node).collect();
+        let volumes: Vec<_> = volumes.filter(|volume| node_of(&volume.key) == Some(node)).collect();
         let is_changing = |key: &VolumeKey| {
             state.backups().restore(&BackupSubject::Volume(key.clone())).is_some()
-                || state.volumes().transfer_of(key).is_some_and(|transfer| transfer.is_switching())
+                || state.volumes().transfer_of(&source(key)).is_some_and(|transfer| transfer.is_switching())
         };
         let name = state.node_name(node);
         let node = match observed.node(node).filter(|_| observed.is_ready(node)) {
             _ if volumes.iter().any(|it| is_changing(&it.key)) => return,
-            _ if volumes.iter().any(|it| cluster.newer(&it.key).is_some()) => {
+            _ if volumes.iter().any(|it| cluster.newer(&source(&it.key)).is_some()) => {
                 Err("a node has newer data than the cluster knows".to_owned())
             }
             Some(report) if report.level >= FeatureLevel::BACKUPS => Ok(node),

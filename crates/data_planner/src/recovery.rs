@@ -38,7 +38,7 @@ impl<'a> Choice<'a> {
         self.of(volume).filter(|backup| seen.insert(backup.subjects[volume])).collect()
     }
 
-    /// Returns the volumes of a node, and the images that no other node has.
+    /// Returns the volumes of a node, and the images that no other node has. Members return only with the last of them.
     pub fn for_host(
         self,
         ReportedCopies { state, observed }: ReportedCopies<'_>,
@@ -51,6 +51,12 @@ impl<'a> Choice<'a> {
                     && !observed
                         .nodes()
                         .any(|(id, report)| observed.is_ready(*id) && report.can_provide(image))
+            }
+            BackupSubject::Volume(key) if state.membership(key).is_some() => {
+                let members = state.member_volumes(key);
+                let mut with_data =
+                    members.iter().filter(|it| state.has_data(&it.key)).map(|it| it.current.node);
+                backup.is_some() && with_data.next() == Some(node) && with_data.all(|other| other == node)
             }
             _ => subject
                 .volume()
@@ -71,12 +77,28 @@ impl<'a> Choice<'a> {
             let backup = Choice { id: "", not_after: None, ..self }.of(&subject).next();
             (subject, backup)
         });
-        let all = state.volumes().iter().map(|volume| of_volume(volume)).chain(images);
+        let volumes = state.volumes().iter().filter(|volume| !state.is_mirror(&volume.key));
+        let all = volumes.map(|volume| of_volume(volume)).chain(images);
         Recovery(all.map(|(subject, backup)| (subject.clone(), (subject, backup))).collect())
     }
 }
 
-impl Recovery<'_> {
+impl<'a> Recovery<'a> {
+    /// Adds the other volumes that members restore together, each from its backup that is closest in time.
+    pub fn add_members(&mut self, state: &State, all: &'a [StoredBackup]) {
+        for (target, (source, backup)) in self.0.clone() {
+            let Some((key, chosen)) = target.volume().zip(backup).filter(|_| target == source) else {
+                continue;
+            };
+            for subject in state.backed_up_with(key).into_iter().map(BackupSubject::Volume) {
+                let own = all.iter().filter(|backup| backup.subjects.contains_key(&subject));
+                if let Some(closest) = own.min_by_key(|backup| backup.at.0.abs_diff(chosen.at.0)) {
+                    self.0.entry(subject.clone()).or_insert((subject, Some(closest)));
+                }
+            }
+        }
+    }
+
     /// Returns `false` for the images of earlier revisions and of registries. Their restores are tried only once.
     pub fn is_essential(state: &State, subject: &BackupSubject) -> bool {
         let BackupSubject::Image(digest) = subject else { return true };
@@ -117,6 +139,7 @@ impl Recovery<'_> {
                 cause,
                 failure: None,
                 data_time,
+                fetched_on: None,
             };
             Some((subject.clone(), restore))
         });
@@ -202,6 +225,11 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
             if state.volumes().get(key).is_some_and(|it| it.is_host_folder()) {
                 warnings.insert(format!(
                     "{key} becomes a volume: its services no longer use the folder of the host"
+                ));
+            }
+            if state.is_fully_replicated(key) {
+                warnings.insert(format!(
+                    "all members restart: one from {key}, and the others with empty volumes"
                 ));
             }
             for other in state.volume_group([key]).volumes {

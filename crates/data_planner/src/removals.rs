@@ -17,7 +17,8 @@ pub fn removals(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeChange
 
 fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
     let state = cluster.state;
-    let kept = state.volumes().iter().flat_map(|volume| &volume.kept).filter(|kept| kept.until <= now);
+    let kept = state.volumes().iter().flat_map(|volume| &volume.kept);
+    let kept = kept.filter(|kept| kept.until <= now && kept.newer_than.is_none());
     let expiring =
         state.volumes().expiring().filter(|kept| kept.until <= now || lacks_space(cluster, kept.copy.node));
     // The copy on a node that is down can have the newest data of a restored volume.

@@ -52,9 +52,10 @@ pub(crate) fn choose(
     nodes.retain(|node| state.node(*node).is_some_and(|node| node.scheduling.is_open()));
     let is_free =
         state.backups().is_drill() || group.users.iter().any(|user| user.service.spec.mode == Mode::Global);
-    let unfit = |node: &NodeId| {
-        scheduler::unfit(state, observed, group, *node).filter(|_| !is_free && Some(*node) != present)
+    let has_place = |node: NodeId| {
+        is_free || Some(node) == present || group.volumes.iter().any(|key| state.member_gives_way(key, node))
     };
+    let unfit = |node: &NodeId| scheduler::unfit(state, observed, group, *node).filter(|_| !has_place(*node));
     let reason = match nodes.first().and_then(|node| Some((state.node_name(*node), unfit(node)?))) {
         Some((name, unfit)) => {
             format!("no node can take it: {name} {}", unfit.explain(Unplaceable::of_one_node))
@@ -75,6 +76,8 @@ pub(crate) fn choose(
     nodes.sort_by_cached_key(|node| {
         let stored = state.volumes().iter().filter(|it| it.current.node == *node).map(|it| &it.key);
         let arriving = running.iter().filter(|task| task.node == Ok(*node)).flat_map(|task| &task.subjects);
+        let fetched = state.backups().restores().filter(|(_, it)| it.fetched_on == Some(*node));
+        let arriving = arriving.chain(fetched.map(|(subject, _)| subject));
         let there: Vec<&VolumeKey> = stored.chain(arriving.filter_map(BackupSubject::volume)).collect();
         let is_sibling = |key: &&VolumeKey| {
             group.volumes.iter().any(|own| (&own.namespace, &own.name) == (&key.namespace, &key.name))

@@ -18,7 +18,8 @@ use std::{
 use model::{
     AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
     ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node, NodeEncryption,
-    NodeId, Port, Replica, ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
+    NodeId, Port, Replica, ReplicaId, ReplicaRole, Service, ServiceKey, ServiceSpec, Timestamp,
+    UnreachableReason,
 };
 
 use crate::{
@@ -274,6 +275,7 @@ impl<C: Codec> Manager<C> {
             if listed.is_none() {
                 self.directory.unstored_addresses.release(&key);
                 self.directory.gaps.close(&key);
+                self.observed.change_if(|observed| observed.note_missing_primary(&key, None));
             }
             self.directory.put_service(key, listed);
         }
@@ -339,6 +341,9 @@ impl<C: Codec> Manager<C> {
         };
         let ServiceSpec { session_affinity, dual_stack, prefer_local, serve_unready, .. } = service.spec;
         let has_ready = self.state.replicas_of(&service.key).any(|replica| self.is_ready_endpoint(replica));
+        let needs_primary = self.needs_primary(service);
+        let missed_at = (needs_primary && !has_ready).then_some(now);
+        self.observed.change_if(|observed| observed.note_missing_primary(&service.key, missed_at));
         // With stop-first, the old replica is gone when the new one starts.
         let listens = self
             .state
@@ -365,14 +370,19 @@ impl<C: Codec> Manager<C> {
             networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
             admits_peers: self.directory.gaps.admits_peers(&service.key),
+            needs_primary,
+            primary: self.latest_primary(service),
             keeps_outliers: !service.spec.repairs.avoid,
         }
     }
 
     fn is_ready_endpoint(&self, replica: &Replica) -> bool {
-        let node =
-            replica.node.and_then(|node| self.state.node(node)).filter(|node| node.down_since.is_none());
-        node.and_then(|node| self.listed_replica(node, replica)).is_some_and(|listed| listed.is_ready)
+        self.listed_unless_down(replica).is_some_and(|listed| listed.is_ready)
+    }
+
+    pub(crate) fn listed_unless_down(&self, replica: &Replica) -> Option<ListedReplica> {
+        let node = self.state.node(replica.node?).filter(|node| node.down_since.is_none())?;
+        self.listed_replica(node, replica)
     }
 
     /// Returns the rules about callers of a service, with the ports of all revisions that run.
@@ -511,12 +521,13 @@ impl<C: Codec> Manager<C> {
             return None;
         }
         let address = self.routed_address(node, replica)?;
-        let (service, slot, is_ready) = (replica.service.clone(), replica.slot, seen.ready_since.is_some());
+        let role = self.role(replica);
         Some(ListedReplica {
-            service,
-            slot,
+            service: replica.service.clone(),
+            slot: replica.slot,
             address,
-            is_ready,
+            is_ready: seen.ready_since.is_some() && role != ReplicaRole::Standby,
+            role,
             has_ipv6: seen.ipv6.is_some(),
             revision: replica.revision,
         })

@@ -19,7 +19,7 @@ use store::{Changes, Command, Observations, Step};
 
 use crate::{
     Codec, Effect, Event, Manager, MemberError, RequestError, Versioned, nodes::Nodes, placement::Placement,
-    proposals::Origin, rebalance::Rebalancing, sessions::NOT_LEADER, timers::Timers,
+    proposals::Origin, rebalance::Rebalancing, sessions::NOT_LEADER, spreading::Spreading, timers::Timers,
 };
 
 /// The pause before a refused proposal is repeated. Proposals are refused while too much is uncommitted and during a
@@ -36,6 +36,7 @@ pub(crate) struct Leader {
     in_flight: BTreeSet<ServiceKey>,
     pub(crate) placement: Placement,
     pub(crate) rebalancing: Rebalancing,
+    pub(crate) spreading: Spreading,
     /// When delayed progress records of a service must be written.
     progress_due: BTreeMap<ServiceKey, Timestamp>,
     pub(crate) waiting_on: Versioned<OrdMap<ServiceKey, Arc<[WaitingOn]>>>,
@@ -61,6 +62,7 @@ impl Leader {
         self.timers.translate(&to);
         self.progress_due.values_mut().for_each(|due| *due = to(*due));
         self.rebalancing.due = self.rebalancing.due.map(&to);
+        self.spreading.due = self.spreading.due.map(&to);
         self.nodes.translate(to);
     }
 
@@ -159,7 +161,7 @@ impl<C: Codec> Manager<C> {
             self.leader.dirty.remove(&service);
             self.reconcile(now, service);
         }
-        anything |= self.advance_volumes(now) | self.rebalance_if_due(now);
+        anything |= self.advance_volumes(now) | self.rebalance_if_due(now) | self.spread_if_due(now);
         if self.leader.placement.take_due() {
             anything = true;
             self.place(now);

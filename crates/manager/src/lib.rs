@@ -25,6 +25,7 @@ mod applies;
 pub mod drain;
 mod forecast;
 mod grants;
+pub mod host_loss;
 mod image_ports;
 mod images;
 mod instructions;
@@ -51,8 +52,10 @@ mod leader;
 mod lost_data;
 mod nodes;
 mod placement;
+mod primary;
 mod rebalance;
 mod refusals;
+mod spreading;
 mod timers;
 mod versioned;
 

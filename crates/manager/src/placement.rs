@@ -15,7 +15,7 @@ use crate::{
     Codec, Manager,
     proposals::Origin,
     recovery_order,
-    volumes::{explain_sharing_conflict, holds_attempts, slot_conflict},
+    volumes::{awaits_founder, explain_sharing_conflict, holds_attempts, slot_conflict},
 };
 
 /// The leader's knowledge about replicas without a node.
@@ -105,6 +105,7 @@ impl<C: Codec> Manager<C> {
         }
         if is_changed {
             self.leader.rebalancing.node_changed(self.clock.now());
+            self.leader.spreading.node_changed(self.clock.now());
         }
         if is_changed || is_draining {
             self.mark_node_watchers_dirty();
@@ -164,7 +165,7 @@ impl<C: Codec> Manager<C> {
         let (mut decisions, mut placeable, mut conflicting) = (Vec::new(), Vec::new(), Vec::new());
         for pending in pending {
             let Some(replica) = self.state.replica(pending.replica) else { continue };
-            if self.awaits_transfer(replica) {
+            if self.awaits_transfer(replica) || awaits_founder(&self.state, replica) {
                 continue;
             }
             let with_data = pending.volumes.first().and_then(|(node, _)| self.state.node(*node));

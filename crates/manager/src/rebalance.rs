@@ -126,11 +126,15 @@ impl<C: Codec> Manager<C> {
         let rebalancing = &mut self.leader.rebalancing;
         rebalancing.rounds = rebalancing.rounds.saturating_add(1);
         rebalancing.due = Some(now + Millis::from(PAUSES.pause_after(rebalancing.rounds)));
-        let (_, commands) = self.start_moves(now, &planned);
+        self.propose_moves(now, &planned);
+        true
+    }
+
+    pub(crate) fn propose_moves(&mut self, now: Timestamp, planned: &[Move]) {
+        let (_, commands) = self.start_moves(now, planned);
         if let Err(error) = self.prepare(commands).and_then(|all| self.propose(all, Origin::Internal)) {
             tracing::debug!(%error, "automatic moves could not be proposed; they are planned again later");
         }
-        true
     }
 
     /// Returns the moves as users see them, and the commands that start those without an obstacle.

@@ -239,6 +239,12 @@ impl<C: Codec> Manager<C> {
         let state = self.proposed_state();
         if let Some(revision) = state.revision(&service, to) {
             self.check_own_ports(&service, &revision.template)?;
+            if self.kept_service(&service)?.spec.predates_members(&revision.template) {
+                return Err(RequestError::Invalid(format!(
+                    "revision {to} of {service} has no check for the primary, so each of its replicas would accept \
+                     writes to its own data; to return to it, deploy its file with one replica"
+                )));
+            }
             if let Some(path) = state.data_hidden_by(self.kept_service(&service)?, &revision.template) {
                 return Err(VolumeError::HiddenByUndo { service, path: path.to_owned() }.into());
             }

@@ -261,6 +261,7 @@ impl<C: Codec> Manager<C> {
         self.mark_dirty(services);
         self.mark_node_watchers_dirty();
         self.leader.rebalancing.node_changed(self.clock.now());
+        self.leader.spreading.node_changed(self.clock.now());
         self.request_placement();
         self.directory.mark_dirty([node]);
     }

@@ -2,9 +2,11 @@
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 //! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
+//! `members` replaces the volumes of lost nodes.
 
 mod conflicts;
 mod locating;
+mod members;
 mod on_write;
 mod requests;
 mod transfers;
@@ -16,6 +18,7 @@ pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
 pub(crate) use data_planner::{holds_attempts, volume_orders};
 pub(crate) use locating::{Located, add_image_volumes};
+pub(crate) use members::{awaits_founder, check_remaining};
 pub(crate) use requests::plan_transfer;
 
 use crate::{Codec, Manager, SessionId, proposals::Origin};
@@ -69,6 +72,7 @@ impl<C: Codec> Manager<C> {
         }
         self.move_from_draining_nodes(now);
         self.gather_written(now);
+        self.replace_lost_volumes(now);
         self.leader.are_volumes_dirty = true;
     }
 

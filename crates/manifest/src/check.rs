@@ -3,6 +3,7 @@
 //! The rules check the complete spec. Each violation lists the values that it depends on. If one of them is already
 //! reported as invalid, the violation is dropped, because it would only be a consequence.
 
+mod members;
 mod modes;
 mod mounts;
 pub(crate) mod network;
@@ -76,6 +77,7 @@ pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
         capabilities(&path, container, &mut violations);
     }
     mounts::volumes(spec, &mut violations);
+    members::check(spec, &mut violations);
     match &spec.mode {
         Mode::Replicated => update(spec, &mut violations),
         Mode::Global => {
@@ -253,11 +255,17 @@ fn unknown_port(spec: &ServiceSpec, port: &Name) -> (String, String) {
 
 fn probes(spec: &ServiceSpec, path: &Path, container: &ContainerSpec, violations: &mut Vec<Violation>) {
     let health = &container.health;
-    let probes =
-        [("startup", &health.startup), ("readiness", &health.readiness), ("liveness", &health.liveness)];
-    for (name, probe) in probes {
-        let Some(probe) = probe else { continue };
+    for (name, probe) in health.probes() {
         probe_port(spec, &path.at("health").at(name), probe, violations);
+    }
+    let is_main = std::ptr::eq(container, &spec.template.main);
+    if health.primary.is_some() && (spec.is_job() || !is_main) {
+        let help = match spec.is_job() {
+            true => "remove it: nothing connects to a job",
+            false => "move it to the main container; its probes reach the ports of all containers",
+        };
+        let message = "only the main container of a service can have the probe `primary`";
+        violations.push(Violation::new(path.at("health").at("primary"), message, help));
     }
 }
 

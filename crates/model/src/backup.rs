@@ -315,6 +315,8 @@ pub struct PendingRestore {
     pub failure: Option<BackupFailure>,
     /// See [`crate::DataTimes`].
     pub data_time: Option<Timestamp>,
+    /// The node that has all the data, while the restore waits for those of other members.
+    pub fetched_on: Option<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -327,11 +329,16 @@ pub enum RestoreCause {
     LostCluster,
     /// Like `Request`, but replicas wait, and the node gives up the present data first.
     InPlace,
+    /// The cluster has ordered it after `recoverAfter`. It is repeated until it succeeds, or the lost node returns.
+    Unattended,
 }
 
 impl PendingRestore {
     pub fn is_active(&self) -> bool {
-        self.failure.is_none() || matches!(self.cause, RestoreCause::LostHost | RestoreCause::LostCluster)
+        match self.cause {
+            RestoreCause::LostHost | RestoreCause::LostCluster | RestoreCause::Unattended => true,
+            RestoreCause::Request | RestoreCause::InPlace => self.failure.is_none(),
+        }
     }
 
     /// Whether the restore has ended so long ago that no node keeps what it has fetched.
@@ -361,6 +368,7 @@ mod tests {
             cause: RestoreCause::Request,
             failure,
             data_time: None,
+            fetched_on: None,
         };
         let next_day = Timestamp(5) + crate::Volume::KEPT_FOR;
         assert!(failed.is_past(next_day) && !failed.is_past(Timestamp(next_day.0 - 1)));

@@ -135,6 +135,7 @@ impl ContainerSpec {
             (image.from_registry, FeatureLevel::REGISTRY_IMAGES),
             (!no_new_privileges, FeatureLevel::NO_NEW_PRIVILEGES),
             (health.ignore_image, FeatureLevel::HEALTH_NONE),
+            (health.primary.is_some(), FeatureLevel::FAILOVER),
             (has_values, FeatureLevel::VALUE_SETS),
             (self.has_url_encoding(), FeatureLevel::URL_ENCODING),
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),

@@ -12,8 +12,8 @@ use std::{
 };
 
 use crate::{
-    ListedProxies, ListedRoute, ListedRule, Name, NodeId, Port, Protocol, RevisionNumber, ServiceKey,
-    SessionAffinity, Slot, Split, Subnet,
+    ListedProxies, ListedRoute, ListedRule, Name, NodeId, Port, Protocol, ReplicaRole, RevisionNumber,
+    ServiceKey, SessionAffinity, Slot, Split, Subnet,
 };
 
 /// A node in the directory.
@@ -82,7 +82,9 @@ pub struct ListedReplica {
     pub service: ServiceKey,
     pub slot: Slot,
     pub address: Ipv4Addr,
+    /// A standby never counts as ready here.
     pub is_ready: bool,
+    pub role: ReplicaRole,
     /// Whether the replica also has the IPv6 form of its address.
     pub has_ipv6: bool,
     /// 0 from leaders below [`crate::FeatureLevel::ROUTES`].
@@ -119,6 +121,10 @@ pub struct ListedService {
     pub holds: bool,
     /// Whether connections by name reach unready replicas in spite of `holds`, because these may need their peers.
     pub admits_peers: bool,
+    /// Whether replicas with [`crate::Health::primary`] are meant to run, so that connections wait for a primary.
+    pub needs_primary: bool,
+    /// The replica that has claimed to be the primary last, among those that the leader knows.
+    pub primary: Option<Ipv4Addr>,
     /// The opposite of [`crate::Repairs::avoid`].
     pub keeps_outliers: bool,
     /// Whether its replicas are known to open a TCP port. New ones without a probe are ready only when they have, too.

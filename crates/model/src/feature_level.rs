@@ -148,6 +148,8 @@ impl FeatureLevel {
     pub const RECOVERY: FeatureLevel = FeatureLevel(23);
     /// Repairs, the timeline, failing routes in notices, and receivers by e-mail, Telegram and Teams.
     pub const REPAIRS: FeatureLevel = FeatureLevel(23);
+    /// Members and their primary, recoveries after the loss of a node, and the DNS records of routes.
+    pub const FAILOVER: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

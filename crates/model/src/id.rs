@@ -135,6 +135,10 @@ pub struct ContentId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CopyId(pub u64);
 
+/// The id of the members of a service between two restores of their data.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GroupId(pub u64);
+
 const BASE32: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 const BASE32_LEN: usize = 13;
 
@@ -176,7 +180,7 @@ macro_rules! base32_id {
         }
     )*};
 }
-base32_id!(ReplicaId, NodeId, MemberId, ClusterId, TokenId, ContentId, CopyId);
+base32_id!(ReplicaId, NodeId, MemberId, ClusterId, TokenId, ContentId, CopyId, GroupId);
 
 /// A generator of ids: SplitMix64 (Steele, Lea and Flood 2014). Its caller provides the seed, so that the deciding
 /// crates use no random numbers of their own and a simulation is reproducible.

@@ -20,6 +20,7 @@ pub mod event;
 pub mod exposure;
 pub mod feature_level;
 mod grants;
+mod group_membership;
 mod hook;
 mod host_access;
 mod host_facts;
@@ -29,6 +30,7 @@ pub mod id;
 pub mod image_volumes;
 mod instruction;
 pub mod job;
+mod kept_zone;
 mod limits;
 pub mod listing;
 pub mod member;
@@ -56,6 +58,7 @@ mod receiver;
 mod release;
 mod repairs;
 pub mod replica;
+mod replication;
 pub mod reserved_ports;
 mod restriction;
 pub mod revision;
@@ -101,18 +104,20 @@ pub use directory::{
 pub use event::{Event, EventKind};
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
+pub use group_membership::{GroupMembership, MemberStart};
 pub use hook::{Hook, HookKind, ObservedHooks};
 pub use host_access::{Device, HostAccess};
 pub use host_facts::{HostFacts, HostFeature, is_public};
 pub use host_folder::{FolderSurvey, HostFolder};
 pub use host_name::{HostName, HostNameError, is_in_domain};
 pub use id::{
-    ClusterId, ContentId, CopyId, Digest, Generation, IdSource, MemberId, Name, NodeId, ReplicaId,
+    ClusterId, ContentId, CopyId, Digest, Generation, GroupId, IdSource, MemberId, Name, NodeId, ReplicaId,
     RevisionNumber, ServiceKey, Slot, TokenId, Version,
 };
 pub use image_volumes::ImageVolumes;
 pub use instruction::{Instruction, Operation};
 pub use job::{JobSpec, Mode, Overlap, PreDeploy, Trigger};
+pub use kept_zone::{HostListing, KeptZone, RecordState, ZoneHost, ZoneName, ZoneSettings, ZoneStatus};
 pub use limits::LimitHits;
 pub use member::{Member, MemberPart};
 pub use mount::{FileAccess, Mount, NfsExport};
@@ -136,7 +141,7 @@ pub use on_write::{Checkout, Creation};
 pub use outbox::{DeliveryFailure, DeployCursor, Notice, NoticeEvent, Notification, Outbox};
 pub use placement::{NodeLoss, OnPartition, PlacementRules};
 pub use platform::{Platform, PlatformError, Platforms};
-pub use probe::{CheckTiming, CheckTimings, Health, Probe, ProbeAction};
+pub use probe::{CheckTiming, CheckTimings, Health, Probe, ProbeAction, ReplicaRole};
 pub use problem::{FailingRoute, Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,
@@ -150,6 +155,7 @@ pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use release::{Release, ReplacedSettings};
 pub use repairs::{Repairs, RestartUnhealthy};
 pub use replica::{Desired, Replica, StopReason};
+pub use replication::Replication;
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
 pub use rollout::{AwaitedRun, PauseCause, Rollout, RolloutPhase};

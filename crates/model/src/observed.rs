@@ -22,6 +22,8 @@ pub struct Observed {
     /// The longest uninterrupted time for which the replica was ready, without the current one. `None` from agents that
     /// do not measure it.
     pub longest_ready: Option<Millis>,
+    /// Whether the replica passes [`crate::Health::primary`]. A former primary may still say so while it is cut off.
+    pub is_primary: bool,
     pub timeline: Timeline,
     /// The address in the cluster's network. `None` before the sandbox exists.
     pub address: Option<Ipv4Addr>,
@@ -51,8 +53,10 @@ pub struct ObservedIpv6 {
 impl Observed {
     /// Converts all times from one clock to another.
     pub fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
-        let Timeline { received, image_ready, started, ready } = &mut self.timeline;
-        for at in [received, image_ready, started, ready, &mut self.ready_since].into_iter().flatten() {
+        let Timeline { received, image_ready, started, ready, promoted } = &mut self.timeline;
+        for at in
+            [received, image_ready, started, ready, promoted, &mut self.ready_since].into_iter().flatten()
+        {
             *at = to(*at);
         }
         for container in &mut self.containers {
@@ -66,6 +70,11 @@ impl Observed {
                 exit.at = to(exit.at);
             }
         }
+    }
+
+    /// Returns since when the replica claims to be the primary. The latest claim in a service counts.
+    pub fn primary_since(&self) -> Option<Timestamp> {
+        self.is_primary.then(|| self.timeline.promoted.unwrap_or_default())
     }
 
     /// Returns whether the replica has ever been ready for `span` without interruption. If the agent does not measure
@@ -147,6 +156,8 @@ pub struct Timeline {
     pub image_ready: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub ready: Option<Timestamp>,
+    /// The last time at which it became the primary.
+    pub promoted: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -56,6 +56,13 @@ impl PlacementRules {
 pub struct NodeLoss {
     /// The time that the node has to return, from when it counts as down.
     pub replace_after: Millis,
+    /// The same for a node with volumes. See [`crate::ServiceSpec::recover_after`].
+    pub recover_after: Option<Millis>,
+}
+
+impl NodeLoss {
+    /// The default of `recover_after` for members. A reboot takes less.
+    pub const RECOVER_MEMBERS_AFTER: Millis = Millis::from_secs(15 * 60);
 }
 
 /// The behaviour of a replica whose node cannot reach the control plane.

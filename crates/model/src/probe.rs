@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ContainerObserved, ContainerSpec, Millis, Name, ServiceSpec};
+use crate::{ContainerObserved, ContainerSpec, Millis, Name, ReplicaTemplate, ServiceSpec};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
@@ -13,8 +13,41 @@ pub struct Health {
     /// probe has succeeded.
     pub readiness: Option<Probe>,
     pub liveness: Option<Probe>,
+    /// Only for the main container of a service. The service's name and ports lead only to the replica that passes it.
+    pub primary: Option<Probe>,
     /// Ignores the health check of the image. Otherwise it is the readiness probe of a container that has none.
     pub ignore_image: bool,
+}
+
+impl Health {
+    /// Iterates over the probes that are set, with their names in manifests.
+    pub fn probes(&self) -> impl Iterator<Item = (&'static str, &Probe)> {
+        let Health { startup, readiness, liveness, primary, ignore_image: _ } = self;
+        let all =
+            [("startup", startup), ("readiness", readiness), ("liveness", liveness), ("primary", primary)];
+        all.into_iter().filter_map(|(name, probe)| Some((name, probe.as_ref()?)))
+    }
+}
+
+/// The result of [`Health::primary`] for a replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReplicaRole {
+    /// Its revision has no such probe.
+    #[default]
+    Unchecked,
+    Standby,
+    Primary,
+}
+
+impl ReplicaTemplate {
+    /// Returns the role of a replica with this [`crate::Observed::is_primary`].
+    pub fn role(&self, is_primary: bool) -> ReplicaRole {
+        match self.main.health.primary {
+            None => ReplicaRole::Unchecked,
+            Some(_) if is_primary => ReplicaRole::Primary,
+            Some(_) => ReplicaRole::Standby,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

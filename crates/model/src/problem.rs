@@ -194,6 +194,8 @@ kinds! {
     Unplaced = "unplaced", "No node for replicas";
     /// Replicas are not ready for another reason.
     NotReady = "not-ready", "Replicas not ready";
+    /// No ready replica has passed the probe `primary` for longer than a failover takes.
+    NoPrimary = "no-primary", "No primary";
     /// A ready replica answers with errors, and proxies send its requests to the others.
     ReplicaAvoided = "replica-avoided", "Replica answers with errors";
     RunFailed = "run-failed", "Job failed";
@@ -206,6 +208,8 @@ kinds! {
     Maintenance = "maintenance", "Maintenance mode";
     /// A certificate is missing, expires soon, or has expired.
     Certificate = "certificate", "Certificate needs attention";
+    /// The DNS records of routes are not as the cluster wants them.
+    DnsRecords = "dns-records", "DNS records need attention";
     /// Also a backup that is overdue, and damage of the destination.
     BackupFailed = "backup-failed", "Backup failed";
     TokenExpiring =  "token-expiring", "Token expires";

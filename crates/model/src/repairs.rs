@@ -5,11 +5,13 @@ pub struct Repairs {
     pub restart: RestartUnhealthy,
     /// Whether proxies avoid a replica that answers with errors while others work.
     pub avoid: bool,
+    /// Whether replicas without data leave a crowded node for one that has returned or was added.
+    pub spread: bool,
 }
 
 impl Default for Repairs {
     fn default() -> Repairs {
-        Repairs { restart: RestartUnhealthy::Auto, avoid: true }
+        Repairs { restart: RestartUnhealthy::Auto, avoid: true, spread: true }
     }
 }
 

@@ -9,8 +9,8 @@ use std::{
 use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
     ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
-    Repairs, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs, Schedule,
-    ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
+    Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs,
+    Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -50,6 +50,7 @@ pub struct ServiceSpec {
     pub networks: Vec<Name>,
     pub backup: BackupPolicy,
     pub repairs: Repairs,
+    pub replication: Replication,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -83,6 +84,7 @@ impl ServiceSpec {
             networks: Vec::new(),
             backup: BackupPolicy::default(),
             repairs: Repairs::default(),
+            replication: Replication::default(),
             template,
         }
     }
@@ -94,6 +96,9 @@ impl ServiceSpec {
     pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
         let mut spec = ServiceSpec { routes: self.routes_for(&template), template, ..self.clone() };
         spec.adapt_order();
+        if !spec.has_members() && spec.template.on_partition == crate::OnPartition::Continue {
+            spec.node_loss.recover_after = None;
+        }
         let ServiceSpec { mode, allow_from, on_drain, check_timing, template, .. } = &mut spec;
         check_timing.retain(|name, _| template.containers().any(|container| container.name == *name));
         for rule in allow_from.iter_mut().flatten() {
@@ -138,6 +143,7 @@ impl ServiceSpec {
             networks,
             backup,
             repairs,
+            replication,
             template: _,
         } = self;
         let settings = [
@@ -162,6 +168,7 @@ impl ServiceSpec {
             (*depends_on_optional != new.depends_on_optional, "optional dependencies"),
             (*check_timing != new.check_timing, "`checkTiming`"),
             (*repairs != new.repairs, "repairs"),
+            (*replication != new.replication, "replication"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -174,7 +181,7 @@ impl ServiceSpec {
             replicas: _,
             update,
             placement,
-            node_loss: _,
+            node_loss,
             depends_on,
             depends_on_start,
             depends_on_optional,
@@ -193,6 +200,7 @@ impl ServiceSpec {
             networks,
             backup,
             repairs,
+            replication,
             template,
         } = self;
         let access = allow_from.as_deref().map_or(FeatureLevel::FIRST, AllowRule::all_need);
@@ -233,6 +241,7 @@ impl ServiceSpec {
             ),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
             (*repairs != Repairs::default() || update.watch > Millis::ZERO, FeatureLevel::REPAIRS),
+            (*replication != Replication::Off || node_loss.recover_after.is_some(), FeatureLevel::FAILOVER),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),

@@ -10,8 +10,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    Bytes, CopyId, CurrentCopy, DataTimes, KeptCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp,
-    VolumeCopy, VolumeGeneration, VolumeInventory, id::qualified, quantity::debug_as_display,
+    Bytes, CopyId, CurrentCopy, DataTimes, GroupMembership, KeptCopy, Millis, Name, NodeId, ServiceKey, Slot,
+    Timestamp, VolumeCopy, VolumeGeneration, VolumeInventory, id::qualified, quantity::debug_as_display,
 };
 
 /// The unique name of a volume in the cluster, such as `shop/db-data.1`.
@@ -67,6 +67,8 @@ pub struct Volume {
     pub origin: Option<String>,
     pub created_at: Timestamp,
     pub data_times: DataTimes,
+    /// That of the current copy, if a service with `replication` has used it last.
+    pub membership: Option<GroupMembership>,
 }
 
 impl Volume {
@@ -96,7 +98,8 @@ impl Volume {
 
     /// Keeps a copy that replicas do not use for [`Volume::KEPT_FOR`].
     pub fn keep(&mut self, copy: VolumeCopy, at: Timestamp) {
-        self.kept.push(KeptCopy { copy, until: at + Volume::KEPT_FOR });
+        self.kept
+            .push(KeptCopy { membership: self.membership, ..KeptCopy::new(copy, at + Volume::KEPT_FOR) });
     }
 }
 

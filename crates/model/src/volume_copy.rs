@@ -15,7 +15,7 @@
 //!
 //! | | cause | owner |
 //! |---|---|---|
-//! | 1 | a replica is placed, or writes for the first time | the scheduler |
+//! | 1 | a replica is placed, or writes for the first time; a member is emptied | the scheduler; the store |
 //! | 2 | the copy is complete, and the writers of the current one have ended. A snapshot becomes `Kept` | the planner |
 //! | 3 | the backup is fetched. Without users, the copy becomes `Current` at once | the planner |
 //! | 4 | another copy becomes `Current` | the store |
@@ -30,7 +30,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{CopyId, NodeId, Timestamp};
+use crate::{CopyId, GroupMembership, NodeId, Timestamp};
 
 /// The upper half of the id of a copy that is a host folder. Unlike a field of the state, it survives the restore of an
 /// older cluster backup, because nodes report it.
@@ -76,6 +76,15 @@ pub struct KeptCopy {
     pub copy: VolumeCopy,
     /// The time at which the copy is removed.
     pub until: Timestamp,
+    pub membership: Option<GroupMembership>,
+    /// The time of day of the backup by which the cluster itself has replaced this copy. Only users remove such a copy.
+    pub newer_than: Option<Timestamp>,
+}
+
+impl KeptCopy {
+    pub fn new(copy: VolumeCopy, until: Timestamp) -> KeptCopy {
+        KeptCopy { copy, until, membership: None, newer_than: None }
+    }
 }
 
 /// The ages of the data in the copies of a volume, by the cluster's clock.

@@ -13,7 +13,10 @@
 pub mod access;
 mod backups;
 mod disk_contents;
+mod dns;
 mod hosts;
+mod losses;
+mod primary;
 mod releases;
 mod replicas;
 mod requests;
@@ -85,7 +88,9 @@ pub fn find(view: &View, facts: Facts) -> Findings {
     all.extend(
         backups::problems(view, data_planner::Now { cluster: now, wall })
             .into_iter()
+            .chain(losses::problems(view, now))
             .chain(backups::outdated_services(view))
+            .chain(dns::problems(&view.state))
             .chain(backups::lost_scripts(view)),
     );
     let silences = [ProblemKind::QuorumAtRisk, ProblemKind::QuorumWasLost, ProblemKind::ClusterWasDown];

@@ -19,6 +19,8 @@ use super::{critical_if, hosts::LostNodes, releases, workloads::Workload};
 const LONG_RUN: Millis = Millis::from_secs(600);
 /// A crash loop ends after twice the length of the last run without an exit, but not before this time.
 const RECOVERY: Millis = Millis::from_secs(60);
+/// The longest time for which a new member of a replicated service is unready without a problem.
+const MEMBER_START: Millis = Millis::from_secs(180);
 /// The time for which a single OOM kill is a problem.
 const OOM_NOTICE: Millis = Millis::from_secs(900);
 /// A replica that was ready for this long has started, also if its `minReady` is shorter.
@@ -206,9 +208,12 @@ impl Workload<'_> {
 
     /// Whether a running replica is not ready, although its containers had the time to start.
     fn is_overdue(&self, seen: &Observed) -> bool {
+        let spec = &self.service.spec;
         let limit = match seen.timeline.ready {
             Some(_) => RECOVERY,
-            None => self.service.spec.update.healthy_deadline,
+            // A deploy may wait for hours for a member that copies data, but its group is at risk meanwhile.
+            None if spec.has_members() => spec.update.healthy_deadline.min(MEMBER_START),
+            None => spec.update.healthy_deadline,
         };
         let changes = seen.containers.iter().filter_map(|container| match container.state {
             ContainerState::Running { since, .. } => Some(since),

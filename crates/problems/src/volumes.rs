@@ -57,7 +57,9 @@ fn missing_data(view: &View, volume: &Volume) -> Option<String> {
                     .unwrap_or("it is being restored; `wharf backup status` shows the progress".to_owned()),
             );
         }
-        return Some(format!("its node was removed from the cluster; {}", Volume::recovery_advice(key)));
+        // `losses` reports a member that cannot be replaced.
+        let advice = view.state.membership(key).is_none().then(|| Volume::recovery_advice(key))?;
+        return Some(format!("its node was removed from the cluster; {advice}"));
     };
     if (ReportedCopies { state: &view.state, observed: &view.observed }).is_given_up(key) {
         return Some(format!(

@@ -51,9 +51,15 @@ pub(super) fn problems(
         }
         let failing = (!lacks_data).then(|| workload.failing(lost, has_failed, replaced.get(key).copied()));
         problems.extend(
-            [unplaced, failing.flatten(), runs::missed(service), workload.maintenance()]
-                .into_iter()
-                .flatten(),
+            [
+                unplaced,
+                failing.flatten(),
+                workload.missing_primary(),
+                runs::missed(service),
+                workload.maintenance(),
+            ]
+            .into_iter()
+            .flatten(),
         );
     }
     problems.extend(fold_dependents(view, failed));

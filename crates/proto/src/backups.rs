@@ -15,7 +15,7 @@ use crate::{
 };
 
 table::enums! {
-    RestoreCause { Request, LostHost, LostCluster, InPlace }
+    RestoreCause { Request, LostHost, LostCluster, InPlace, Unattended }
 }
 
 table::conversions! {
@@ -76,6 +76,7 @@ table::conversions! {
         node: optional_newtype(NodeId),
         cause: value(v1::RestoreCause),
         failure: optional,
+        fetched_on: optional_newtype(NodeId),
         data_time as data_time_unix_ms: optional_newtype(Timestamp),
     }
     BackupRecord as v1::BackupRecord {

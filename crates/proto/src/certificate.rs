@@ -101,6 +101,9 @@ table::oneofs! {
         PutCertificate(certificate: message) => PutCertificate in "put_certificate",
         RemoveCertificate(host: parsed) => RemoveCertificate in "remove_certificate",
         PutAccount(account: message) => PutAccount in "put_account",
+        KeepZone(settings: message) => KeepZone in "keep_zone",
+        ReleaseZone(zone: same) => ReleaseZone in "release_zone",
+        ReportZone { zone: same, status: unless_default } => ReportZone(v1::ZoneReport) in "report_zone",
     }
 }
 

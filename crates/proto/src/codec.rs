@@ -122,6 +122,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::ProxySettings(settings) => Record::ProxySettings(settings.into()),
         Stored::Certificate(certificate) => Record::Certificate(certificate.into()),
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
+        Stored::KeptZone(zone) => Record::KeptZone(zone.into()),
         Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
         Stored::BackupDestination(destination) => Record::BackupDestination(destination.into()),
         Stored::BackupRecord(subject, record) => Record::BackupRecord(v1::SubjectRecord {
@@ -176,6 +177,7 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         }
         Record::Certificate(one) => objects.certificates.push(one.try_into().within("certificate")?),
         Record::IssuerAccount(one) => objects.issuer_accounts.push(one.try_into().within("issuer_account")?),
+        Record::KeptZone(zone) => objects.kept_zones.push(zone.try_into().within("kept_zone")?),
         Record::OidcRule(rule) => objects.oidc_rules.push(rule.try_into().within("oidc_rule")?),
         Record::OidcIssuer(one) => objects.oidc_issuers.push(one.try_into().within("oidc_issuer")?),
         Record::Receiver(one) => objects.receivers.push(one.try_into().within("receiver")?),

@@ -169,6 +169,7 @@ table::conversions! {
         startup: optional,
         readiness: optional,
         liveness: optional,
+        primary: optional,
         ignore_image: same,
     }
     model::CheckTiming as v1::CheckTiming {

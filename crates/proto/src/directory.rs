@@ -105,6 +105,8 @@ pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) 
         split: listed.split.as_ref().map(Into::into),
         holds: listed.holds,
         admits_peers: listed.admits_peers,
+        needs_primary: listed.needs_primary,
+        primary_ipv4: listed.primary.map(Into::into),
         keeps_outliers: listed.keeps_outliers,
         listens: listed.listens,
         serve_unready: listed.serve_unready,
@@ -132,6 +134,8 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
             split: field::optional(wire.split, "split")?,
             holds: wire.holds,
             admits_peers: wire.admits_peers,
+            needs_primary: wire.needs_primary,
+            primary: wire.primary_ipv4.map(Ipv4Addr::from),
             keeps_outliers: wire.keeps_outliers,
             listens: wire.listens,
             aliases: wire.aliases,
@@ -144,12 +148,18 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
     }
 }
 
+table::enums! {
+    zero is the default:
+    ReplicaRole { Unchecked, Standby, Primary }
+}
+
 table::conversions! {
     ListedReplica as wire::ListedReplica {
         service: required,
         slot: slot,
         address as address_ipv4: ipv4,
         is_ready: same,
+        role: value(v1::ReplicaRole),
         has_ipv6: same,
         revision: newtype(RevisionNumber),
     }

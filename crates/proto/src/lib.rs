@@ -30,6 +30,7 @@ mod event;
 pub mod exec;
 pub mod field;
 pub mod history;
+mod kept_zone;
 mod log;
 mod log_gaps;
 mod member;

@@ -28,6 +28,7 @@ table::conversions! {
         containers: list,
         message: same,
         listens: same,
+        is_primary: same,
         hooks: unless_default,
         instruction: unless_default,
         closed_ports: with(
@@ -64,6 +65,7 @@ table::conversions! {
         image_ready as image_ready_unix_ms: optional_newtype(Timestamp),
         started as started_unix_ms: optional_newtype(Timestamp),
         ready as ready_unix_ms: optional_newtype(Timestamp),
+        promoted as promoted_unix_ms: optional_newtype(Timestamp),
     }
     ContainerObserved as v1::ContainerObserved {
         state: oneof,

@@ -21,6 +21,7 @@ table::enums! {
     SessionAffinity { None, ClientAddress }
     OnDrain { Wait, Move }
     RestartUnhealthy { Auto, Always, Never }
+    Replication { Off, Partial, Full }
     OnPartition { Continue, Stop }
 }
 
@@ -54,9 +55,12 @@ table::conversions! {
             |rules| Some(rules).filter(|rules| !rules.is_empty()).map(Into::into),
             |wire| wire.map(PlacementRules::try_from).transpose().within("placement")?.unwrap_or_default(),
         ),
-        node_loss as replace_after_ms: with(
-            |policy| policy.replace_after.0,
-            |wire| NodeLoss { replace_after: model::Millis(wire) },
+        node_loss as replace_after_ms and recover_after_ms: with(
+            |policy| (policy.replace_after.0, policy.recover_after.map(|after| after.0)),
+            |(replace, recover)| NodeLoss {
+                replace_after: model::Millis(replace),
+                recover_after: recover.map(model::Millis),
+            },
         ),
         depends_on: each(parsed),
         depends_on_start: each(parsed),
@@ -73,6 +77,7 @@ table::conversions! {
         prefer_local: same,
         backup: unless_default,
         repairs: unless_default,
+        replication: value(v1::Replication),
         serve_unready: same,
         routes: list,
         aliases: same,
@@ -85,6 +90,7 @@ table::conversions! {
     model::Repairs as v1::Repairs {
         restart: value(v1::RestartUnhealthy),
         avoid: same,
+        spread: same,
     }
 
     PlacementRules as v1::PlacementRules {

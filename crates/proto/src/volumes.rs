@@ -56,6 +56,7 @@ table::conversions! {
         kept: list,
         origin: same,
         data_times: unless_default,
+        membership: optional,
         size as size_bytes: optional_newtype(model::Bytes),
         created_at as created_at_unix_ms: newtype(Timestamp),
     }
@@ -68,6 +69,14 @@ table::conversions! {
     KeptCopy as v1::volume::KeptCopy {
         copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
         until as until_unix_ms: newtype(Timestamp),
+        membership: optional,
+        newer_than as newer_than_unix_ms: optional_newtype(Timestamp),
+    }
+
+    model::GroupMembership as v1::GroupMembership {
+        group: newtype(model::GroupId),
+        start: value(v1::MemberStart),
+        replication: value(v1::Replication),
     }
 }
 
@@ -156,6 +165,7 @@ impl TryFrom<change::ServiceSlot> for TransferKey {
 
 table::enums! {
     TransferPurpose as transfer::Purpose { Move, Snapshot, Restore }
+    MemberStart { First, Restored, Join }
 }
 
 table::oneofs! {
@@ -174,6 +184,7 @@ table::oneofs! {
             copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
         } => Restore(change::Restore) in "restore",
         Remove { volume: message } => Remove in "remove",
+        Empty { volume: required, node: newtype(NodeId) } => Empty(change::Empty) in "empty",
         Retire { volume: message } => Retire in "retire",
         Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(change::Copies),
         Forget { copies as ids: each(newtype(CopyId)) } => Forget(change::CopyIds),

@@ -74,9 +74,10 @@ impl BackupChange {
             BackupChange::Ended { backup, .. } => {
                 backup.as_ref().is_some_and(|backup| backup.details != Default::default())
             }
-            BackupChange::Restore { restores, .. } => restores
-                .values()
-                .any(|restore| restore.cause == RestoreCause::InPlace || restore.data_time.is_some()),
+            BackupChange::Restore { restores, .. } => restores.values().any(|restore| {
+                matches!(restore.cause, RestoreCause::InPlace | RestoreCause::Unattended)
+                    || restore.data_time.is_some()
+            }),
             BackupChange::Vanished { .. } => true,
             BackupChange::Request { .. }
             | BackupChange::Restored { .. }
@@ -173,9 +174,9 @@ impl State {
         })
     }
 
-    /// Returns whether a volume exists and is included in backups.
+    /// Returns whether a volume exists and is included in backups under its own name.
     pub fn is_backed_up(&self, key: &VolumeKey) -> bool {
-        let Some(volume) = self.volumes.get(key) else { return false };
+        let Some(volume) = self.volumes.get(key).filter(|_| !self.is_mirror(key)) else { return false };
         match self.mounting_services(key).next() {
             Some(_) => self.backup_users(key).next().is_some(),
             // Without users, the folder of a host is not the cluster's business.

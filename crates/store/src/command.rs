@@ -163,6 +163,11 @@ impl Command {
             {
                 FeatureLevel::SITE_MOVES
             }
+            Command::Routing {
+                change:
+                    RoutingChange::KeepZone(_) | RoutingChange::ReleaseZone(_) | RoutingChange::ReportZone { .. },
+                ..
+            } => FeatureLevel::FAILOVER,
             Command::Routing { .. } | Command::PutNamespace(PutNamespace { domains: Some(_), .. }) => {
                 FeatureLevel::ROUTES
             }

@@ -21,6 +21,7 @@ mod image_names;
 mod image_needs;
 mod image_sources;
 mod lost_scripts;
+mod members;
 mod namespace_contents;
 mod namespaces;
 pub mod observations;

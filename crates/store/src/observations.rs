@@ -11,8 +11,8 @@ use std::{
 use imbl::OrdMap;
 use model::{
     ContainerObserved, ContainerState, CopyId, CopyProgress, Desired, Digest, ExitCause, FeatureLevel, Mount,
-    NodeId, Observed, Phase, Replica, ReplicaId, RolloutPhase, Route, Service, Symptoms, Timestamp,
-    TunnelKey, UnreachableReason, Usage, VolumeInventory,
+    NodeId, Observed, Phase, Replica, ReplicaId, RolloutPhase, Route, Service, ServiceKey, Symptoms,
+    Timestamp, TunnelKey, UnreachableReason, Usage, VolumeInventory,
 };
 
 use crate::{ImageLocations, Refusals, ResponseCounts, Rises, RouteErrors, State, Trials};
@@ -24,6 +24,8 @@ pub struct Observations {
     oom_kills: OrdMap<ReplicaId, Timestamp>,
     /// The last time at which this leader has seen each replica lose its readiness.
     lost_readiness: OrdMap<ReplicaId, Timestamp>,
+    /// The services that lack their primary, and since when this leader knows that.
+    without_primary: OrdMap<ServiceKey, Timestamp>,
     pub(crate) outliers: crate::outliers::Outliers,
     nodes: OrdMap<NodeId, NodeReport>,
     image_locations: ImageLocations,
@@ -130,6 +132,19 @@ impl Observations {
         self.lost_readiness.get(&id).copied()
     }
 
+    pub fn without_primary_since(&self, service: &ServiceKey) -> Option<Timestamp> {
+        self.without_primary.get(service).copied()
+    }
+
+    /// Notes that a service lacks its primary at this time, or with `None` that it does not. Returns whether that is new.
+    pub fn note_missing_primary(&mut self, service: &ServiceKey, at: Option<Timestamp>) -> bool {
+        match at {
+            Some(_) if self.without_primary.contains_key(service) => false,
+            Some(at) => self.without_primary.insert(service.clone(), at).is_none(),
+            None => self.without_primary.remove(service).is_some(),
+        }
+    }
+
     pub fn last_oom_kill(&self, id: ReplicaId) -> Option<Timestamp> {
         self.oom_kills.get(&id).copied()
     }
@@ -154,6 +169,7 @@ impl Observations {
         self.nodes = nodes.collect();
         self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
         self.lost_readiness = self.lost_readiness.iter().map(|(id, at)| (*id, to(*at))).collect();
+        self.without_primary = self.without_primary.iter().map(|(key, at)| (key.clone(), to(*at))).collect();
         self.outliers =
             self.outliers.iter().map(|(key, (ids, at))| (key.clone(), (ids.clone(), to(*at)))).collect();
         self.route_errors.translate(&to);

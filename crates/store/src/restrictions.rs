@@ -107,7 +107,8 @@ impl State {
         folders.filter(|folder| uses_folder(template, folder)).collect()
     }
 
-    fn grants_in(&self, namespace: &Name) -> Option<&Grants> {
+    /// Returns the grants that an administrator has set for a namespace. They make it restricted.
+    pub fn grants_in(&self, namespace: &Name) -> Option<&Grants> {
         self.settings_of(namespace)?.allowance.grants.as_ref()
     }
 

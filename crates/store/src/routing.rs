@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    Certificate, HostName, Issued, Issuer, IssuerAccount, Name, Protocol, ProxySettings, Route, Service,
-    ServiceKey, ServiceSpec,
+    Certificate, HostListing, HostName, Issued, Issuer, IssuerAccount, KeptZone, Name, NodeId, Protocol,
+    ProxySettings, Route, Service, ServiceKey, ServiceSpec, ZoneSettings, ZoneStatus,
 };
 
 use crate::State;
@@ -15,6 +15,7 @@ pub struct Routing {
     pub(crate) settings: Arc<ProxySettings>,
     pub(crate) certificates: OrdMap<HostName, Arc<Certificate>>,
     pub(crate) accounts: OrdMap<Issuer, Arc<IssuerAccount>>,
+    pub(crate) kept_zones: OrdMap<String, Arc<KeptZone>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,9 @@ pub enum RoutingChange {
     PutCertificate(Certificate),
     RemoveCertificate(HostName),
     PutAccount(IssuerAccount),
+    KeepZone(ZoneSettings),
+    ReleaseZone(String),
+    ReportZone { zone: String, status: ZoneStatus },
 }
 
 /// The reason why routes cannot be stored, or why they prevent another change.
@@ -101,6 +105,31 @@ impl Routing {
 
     pub fn account(&self, issuer: &Issuer) -> Option<&Arc<IssuerAccount>> {
         self.accounts.get(issuer)
+    }
+
+    pub fn kept_zones(&self) -> impl Iterator<Item = &Arc<KeptZone>> {
+        self.kept_zones.values()
+    }
+
+    pub fn kept_zone(&self, zone: &str) -> Option<&Arc<KeptZone>> {
+        self.kept_zones.get(zone)
+    }
+
+    /// Returns the zone of a name, if the cluster keeps its records and that is not paused.
+    pub fn kept_zone_of(&self, name: &HostName) -> Option<&Arc<KeptZone>> {
+        self.kept_zone(&self.settings.acme.zone_of(name.as_str())?.name).filter(|it| !it.settings.is_paused)
+    }
+
+    /// Whether kept records lead visitors to a node, also from caches. The last host does not count, because it cannot
+    /// leave.
+    pub fn is_in_dns(&self, node: NodeId) -> bool {
+        let used = self
+            .kept_zones()
+            .filter(|it| !it.settings.is_paused && it.status.names.iter().any(|it| it.is_own));
+        let mut hosts = used.flat_map(|zone| &zone.status.hosts);
+        hosts.any(|host| {
+            host.node == node && matches!(host.listing, HostListing::Listed | HostListing::Leaving)
+        })
     }
 }
 

@@ -47,6 +47,7 @@ pub enum Stored<'a> {
     ProxySettings(&'a ProxySettings),
     Certificate(&'a Certificate),
     IssuerAccount(&'a IssuerAccount),
+    KeptZone(&'a model::KeptZone),
     Outbox(&'a model::Outbox),
     BackupDestination(&'a model::BackupDestination),
     BackupRecord(&'a model::BackupSubject, &'a model::BackupRecord),
@@ -89,6 +90,7 @@ pub struct Objects {
     pub proxy_settings: ProxySettings,
     pub certificates: Vec<Certificate>,
     pub issuer_accounts: Vec<IssuerAccount>,
+    pub kept_zones: Vec<model::KeptZone>,
     pub outboxes: Vec<model::Outbox>,
     pub backup_destination: Option<model::BackupDestination>,
     pub backup_records: Vec<(model::BackupSubject, model::BackupRecord)>,
@@ -126,7 +128,7 @@ impl State {
             previews,
             clearing,
             volumes,
-            routing: Routing { settings: proxy, certificates, accounts },
+            routing: Routing { settings: proxy, certificates, accounts, kept_zones },
             outboxes,
             backups,
             after_restore,
@@ -173,6 +175,7 @@ impl State {
             .chain((**proxy != ProxySettings::default()).then_some(Stored::ProxySettings(proxy)))
             .chain(certificates.values().map(|certificate| Stored::Certificate(certificate)))
             .chain(accounts.values().map(|account| Stored::IssuerAccount(account)))
+            .chain(kept_zones.values().map(|zone| Stored::KeptZone(zone)))
             .chain(outboxes.values().map(|outbox| Stored::Outbox(outbox)))
             .chain(backups.destination().map(Stored::BackupDestination))
             .chain(backups.records().map(|(subject, record)| Stored::BackupRecord(subject, record)))
@@ -214,6 +217,7 @@ impl State {
             proxy_settings,
             certificates,
             issuer_accounts,
+            kept_zones,
             outboxes,
             backup_destination,
             backup_records,
@@ -260,6 +264,10 @@ impl State {
             settings: Arc::new(proxy_settings),
             certificates: certificates.into_iter().map(|one| (one.host.clone(), Arc::new(one))).collect(),
             accounts: issuer_accounts.into_iter().map(|one| (one.issuer.clone(), Arc::new(one))).collect(),
+            kept_zones: kept_zones
+                .into_iter()
+                .map(|one| (one.settings.zone.clone(), Arc::new(one)))
+                .collect(),
         };
         state.members = members.into_iter().map(|member| (member.id, Arc::new(member))).collect();
         state.oidc = crate::Oidc {

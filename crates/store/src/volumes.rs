@@ -39,6 +39,8 @@ pub enum VolumeChange {
     Remove { volume: VolumeKey },
     /// Like `Remove`, but its copies stay for up to [`Volume::KEPT_FOR`].
     Retire { volume: VolumeKey },
+    /// Gives all volumes of the member with this one empty copies on a node.
+    Empty { volume: VolumeKey, node: NodeId },
     /// Has nodes delete copies that no replica uses.
     Discard { copies: Vec<VolumeCopy> },
     /// Forgets copies that their nodes have deleted, or must not delete any more.
@@ -65,6 +67,7 @@ impl VolumeChange {
             | VolumeChange::Discard { .. }
             | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
             VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
+            VolumeChange::Empty { .. } => FeatureLevel::FAILOVER,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
         }
     }
@@ -119,6 +122,12 @@ impl Volumes {
 
     pub fn expiring(&self) -> impl Iterator<Item = &KeptCopy> {
         self.expiring.values()
+    }
+
+    /// Returns an earlier copy of a volume, which may have been deleted since.
+    pub fn kept(&self, volume: &VolumeKey, copy: CopyId) -> Option<&KeptCopy> {
+        let mut earlier = self.get(volume).into_iter().flat_map(|volume| &volume.kept);
+        earlier.find(|kept| kept.copy.id == copy).or(self.expiring.get(&copy))
     }
 
     /// Returns when a deleted or abandoned copy is removed.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr, UdpSocket},
 };
 
 use dial::addresses::source_towards;
@@ -36,6 +36,16 @@ pub fn host_address(prefix: &str) -> Ipv4Addr {
     source_towards("192.0.2.1:9")
         .or_else(|| of_interfaces(prefix).first().copied())
         .unwrap_or(Ipv4Addr::LOCALHOST)
+}
+
+/// Returns the own addresses on the default routes for IPv4 and IPv6. Connecting a UDP socket sends no packet.
+pub(crate) fn of_default_routes() -> impl Iterator<Item = IpAddr> {
+    // Reserved for documentation (RFC 5737 and 3849).
+    [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().filter_map(|(any, outside)| {
+        let socket = UdpSocket::bind(any).ok()?;
+        socket.connect(outside).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    })
 }
 
 /// Returns the addresses of the interfaces that lead to other hosts.

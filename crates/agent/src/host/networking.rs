@@ -151,6 +151,6 @@ impl Host {
         self.names.set_services(services, &self.network);
         self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)?;
         self.route_to_services(listed);
-        Ok(())
+        self.end_stale_connections(ports, services)
     }
 }

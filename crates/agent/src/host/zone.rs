@@ -91,6 +91,7 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
     ServiceRecords {
         reverse_alias: full_name.filter(|_| endpoints.listed.calls_from_virtual_address).cloned(),
         virtual_address: endpoints.listed.virtual_address,
+        needs_primary: endpoints.listed.needs_primary,
         slots: by_number(&endpoints.slots, |address| released.contains(address)),
         starting: by_number(endpoints.starting.iter().chain(&endpoints.slots), |address| {
             !released.contains(address)

@@ -33,7 +33,7 @@ pub(super) fn is_cut_off(
     let is_silent = |address| silent.iter().any(|(_, it)| it.subnet.is_some_and(|net| net.contains(address)));
     // Any service can be a dependency of a route. One with routes also counts if its replicas here had to stop.
     let is_missed = |service: &ServiceEndpoints| {
-        (!service.revisions.is_empty() || !service.listed.routes.is_empty())
+        (!service.revisions.is_empty() || !service.listed.routes.is_empty() || service.listed.needs_primary)
             && service.revisions.keys().copied().all(is_silent)
     };
     let namespaces = |has: &dyn Fn(&ServiceEndpoints) -> bool| {

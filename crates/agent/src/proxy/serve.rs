@@ -205,6 +205,7 @@ fn status_to_wire(status: Status) -> v1::ProxyStatus {
         is_health_checked,
         connections,
         open_ports,
+        ..Default::default()
     }
 }
 

@@ -241,6 +241,7 @@ impl Supervisor {
         }
         problems.extend(self.processes.problem().filter(|_| self.goal.serves));
         problems.extend(self.contents.problem().into_iter().chain(status.problem.take()));
+        status.fails_health_check = self.config.is_leaving || self.config.is_cut_off;
         v1::ProxyStatus { problem: (!problems.is_empty()).then(|| problems.join("; ")), ..status }
     }
 

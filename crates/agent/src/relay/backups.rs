@@ -77,7 +77,8 @@ impl Job {
     fn save(&self, mut save: Save, mut state: Option<Temporary>) -> Result<(), StreamError> {
         let (mut copies, mut locked, mut temporaries) = (Vec::new(), Vec::new(), Vec::new());
         for mut folder in std::mem::take(&mut save.folders) {
-            let (subject, id) = (folder.subject.parse()?, CopyId(folder.copy));
+            let source = if folder.source.is_empty() { &folder.subject } else { &folder.source };
+            let (subject, id) = (source.parse()?, CopyId(folder.copy));
             if let BackupSubject::Volume(key) = subject {
                 let (volume, lock) = match self.host.lock_for_reading(&key, id) {
                     Ok(opened) => opened,

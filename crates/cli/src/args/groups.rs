@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Get started", "host up status logs backup"),
-    ("Deploy", "apply diff compose down rollout scale restart set edit delete wait maintenance"),
+    ("Deploy", "apply diff compose add down rollout scale restart set edit delete wait maintenance"),
     ("Inspect", "ui get ps describe top events notify"),
     ("Run commands", "exec run job cp port-forward"),
     ("Data and images", "volume secret config image registry"),

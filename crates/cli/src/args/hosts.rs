@@ -1,10 +1,12 @@
 //! Arguments of `wharf host` and `wharf cluster upgrade`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use dial::ssh;
 use model::Name;
 
-use super::target::read_name;
+use super::{OutputFormat, target::read_name, value::read_duration};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Host {
@@ -22,6 +24,19 @@ pub enum Host {
         host: String,
         #[command(flatten)]
         options: Options,
+    },
+    /// Drain and reboot hosts, one at a time
+    #[command(after_help = "After a failure or an interruption, run the same command again.\n\n\
+        Example:\n  wharf host reboot --run 'apt-get update && apt-get -y upgrade'")]
+    Reboot(Reboot),
+    /// Predict what the loss of each host would cost
+    #[command(after_help = "The exit code is 13 for critical costs, and 12 for warnings.")]
+    Loss {
+        /// Names in the cluster. By default all
+        #[arg(value_name = "HOST")]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        format: OutputFormat,
     },
     /// Stop all containers of this host, and remove wharf from it; its data stays in /var/lib/wharf
     Uninstall,
@@ -50,6 +65,21 @@ pub struct Add {
     /// Address range of replicas in a new cluster, if your network uses the default, 10.64.0.0/10
     #[arg(long, value_name = "SUBNET", value_parser = super::cluster::read_range)]
     pub replica_range: Option<model::ReplicaRange>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct Reboot {
+    /// Names in the cluster, or destinations of ssh. By default all hosts
+    #[arg(value_name = "HOST", value_parser = destination)]
+    pub hosts: Vec<String>,
+    /// Shell command to run as root on each drained host, before its reboot
+    #[arg(long, value_name = "COMMAND")]
+    pub run: Option<String>,
+    /// Fail if a drain, a boot or the recovery of services takes longer
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = read_duration)]
+    pub timeout: Duration,
     #[command(flatten)]
     pub options: Options,
 }

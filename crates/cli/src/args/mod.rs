@@ -6,6 +6,7 @@
 mod access;
 mod audit;
 pub mod backups;
+mod block;
 mod change;
 mod cluster;
 mod cluster_selection;
@@ -50,6 +51,7 @@ use self::target::read_name;
 pub use self::{
     access::{AccessToken, AddContext, Context, NewAccess},
     audit::Audit,
+    block::Block,
     change::{
         Apply, Delete, Diff, Images, ManifestFiles, Restart, Rm, Rollout, Scale, Subfolders, Variables,
         Waiting,
@@ -70,7 +72,7 @@ pub use self::{
     node::{Cordon, Drain, Node, Uncordon},
     notify::{Format as NotifyFormat, NewReceiver, Notify},
     oidc::{NewRule, Oidc},
-    proxy::{AddZone, ConfigureProxy, Maintenance, Proxy, ProxyDns, ProxySetting},
+    proxy::{AddZone, ConfigureProxy, KeepZone, Maintenance, Proxy, ProxyDns, ProxySetting, ZoneAddresses},
     rebalance::Rebalance,
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
@@ -270,6 +272,11 @@ pub enum Verb {
     Apply(Apply),
     /// Show the changes that applying manifests would make
     Diff(Diff),
+    /// Write a building block into the project in this folder, such as a replicated PostgreSQL
+    Add {
+        /// The block, whose files go to blocks/BLOCK
+        block: Block,
+    },
     /// Print a Compose project as manifests
     Convert(Convert),
     /// Deploy the Compose project in this folder, and follow its logs
@@ -390,7 +397,7 @@ pub enum Verb {
     /// Manage contexts, the clusters that this user works with
     #[command(subcommand, long_about = access::CONTEXT)]
     Context(Context),
-    /// Add hosts to a new or an existing cluster over SSH, or remove them
+    /// Add, reboot and remove hosts over SSH, and predict the cost of their loss
     #[command(subcommand)]
     Host(hosts::Host),
     /// Create and manage a cluster of several servers

@@ -1,11 +1,11 @@
 //! Arguments of `wharf proxy` and `wharf maintenance`.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum, value_parser};
 use model::{AddressRange, HostName, SubnetError};
 
-use super::{OneService, OutputFormat, target::read_label};
+use super::{OneService, OutputFormat, target::read_label, value::read_duration};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Proxy {
@@ -15,7 +15,7 @@ pub enum Proxy {
     Configure(Box<ConfigureProxy>),
     /// Retry failed orders of certificates, as soon as the limits of the CA allow it
     Retry,
-    /// Manage DNS challenges, for wildcards and for names that do not point at the cluster
+    /// Manage DNS zones, for the records of routes and for DNS challenges
     #[command(subcommand)]
     Dns(ProxyDns),
     /// Print the certificate of the local CA, which signs for names such as shop.localhost
@@ -108,6 +108,48 @@ pub enum ProxyDns {
         #[arg(value_parser = read_domain)]
         zone: String,
     },
+    /// Keep the A and AAAA records of the routes in a zone at the hosts that work
+    Keep(KeepZone),
+    /// Replace the records that these names have, and keep them from now on
+    Adopt {
+        /// Host of a route
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<HostName>,
+    },
+    /// Stop keeping the records of a zone; they stay as they are
+    Release {
+        /// Name of the zone
+        #[arg(value_parser = read_domain)]
+        zone: String,
+    },
+    /// Show the names and hosts in the kept records
+    Ls(OutputFormat),
+}
+
+#[derive(Clone, Debug, ClapArgs)]
+#[command(after_help = "Options that you leave out stay as they are.
+
+Example:
+  wharf proxy dns keep example.com --ttl 30s --names edge.example.com")]
+pub struct KeepZone {
+    /// Name of a zone from `wharf proxy dns add`
+    #[arg(value_parser = read_domain)]
+    pub zone: String,
+    /// Time for which resolvers remember the records (default: 60s, the lowest at Cloudflare)
+    #[arg(long, value_name = "DURATION", value_parser = read_duration)]
+    pub ttl: Option<Duration>,
+    /// Addresses of the nodes in the records (default: public)
+    #[arg(long, value_name = "KIND")]
+    pub addresses: Option<ZoneAddresses>,
+    /// Further names without a route, at which CNAME records of other zones can point
+    #[arg(long, value_name = "NAME", value_delimiter = ',', num_args = 0..)]
+    pub names: Option<Vec<HostName>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ZoneAddresses {
+    Public,
+    Private,
 }
 
 #[derive(Clone, Debug, ClapArgs)]

@@ -88,6 +88,16 @@ pub enum Volume {
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
     },
+    /// Empty the volumes of one member of a replicated service, so that the others fill them again
+    #[command(
+        after_help = "For services with `replication`, and only while all other members are ready. The member stops, and starts \
+                            with WHARF_START=join: on another node if its own is lost. The earlier data is kept for a day."
+    )]
+    Empty {
+        /// Name with the slot, such as db-data.2 or shop/db-data.2
+        #[arg(add = completion::volumes())]
+        name: Target,
+    },
     /// Write a backup to a file
     #[command(
         after_help = "The file is a tar archive, compressed with zstd. It has the files of one moment: the node copies them while \

@@ -119,7 +119,9 @@ fn observed(replica: &Replica, state: ContainerState, last_exit: Option<ExitCaus
         phase: Phase::Running,
         ready_since: is_ready.then(|| at(1_450)),
         longest_ready: Some(Millis::ZERO),
+        is_primary: false,
         timeline: Timeline {
+            promoted: None,
             received: Some(at(1_004)),
             image_ready: Some(at(1_316)),
             started: Some(at(1_355)),
@@ -179,6 +181,7 @@ pub fn node() -> NodeView {
         allocated_memory: Bytes(192 << 20),
         replicas: 3,
         isolated: None,
+        is_in_dns: false,
         encrypts: true,
     }
 }

@@ -89,10 +89,11 @@ pub fn replicas(found: &[&ReplicaView], clock: &Clock, width: Width) -> Table {
         let ReplicaView { replica, observed, node, is_node_down } = found;
         let seen = observed.as_ref();
         let ready = if found.is_ready() && !is_node_down { "yes" } else { "no" };
+        let role = if found.is_primary() { ",primary" } else { "" };
         let normal = vec![
             display::replica_label(replica),
             replica.revision.to_string(),
-            display::state(replica, seen.filter(|_| !is_node_down)).to_owned(),
+            format!("{}{role}", display::state(replica, seen.filter(|_| !is_node_down))),
             // An attempt never becomes ready.
             or_dash(replica.run.is_none().then_some(ready)),
             or_dash(seen.map(display::restarts)),

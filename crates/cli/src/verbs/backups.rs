@@ -14,8 +14,8 @@ use proto::v1::{
 };
 
 use super::volume::{
+    backed_up_keys,
     files::{self, Files},
-    restored_key,
 };
 use crate::{
     args::{
@@ -54,15 +54,15 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         BackupVerb::Check => start(client, vec![BackupSubject::Check.to_string()]).await?,
         BackupVerb::Prune => start(client, vec![BackupSubject::Prune.to_string()]).await?,
         BackupVerb::Ls { name, list } => {
-            let only = subjects(client, global, name.as_slice()).await?.pop();
-            show::list(client, namespace.filter(|_| only.is_none()), only, &list).await?;
+            let only = subjects(client, global, name.as_slice()).await?;
+            show::list(client, namespace.filter(|_| only.is_empty()), &only, &list).await?;
         }
         BackupVerb::Files { name, path, at, list } => {
-            let key = restored_key(client, global, &name).await?;
+            let key = backed_up_keys(client, global, &name).await?.remove(0);
             files::list(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &list).await?;
         }
         BackupVerb::Cp { name, path, folder, at } => {
-            let key = restored_key(client, global, &name).await?;
+            let key = backed_up_keys(client, global, &name).await?.remove(0);
             files::copy(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &folder).await?;
         }
         BackupVerb::Restore { names, target: Some(_), .. } if names.len() > 1 => {
@@ -148,7 +148,8 @@ async fn start(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure
 async fn subjects(client: &mut Client, global: &Global, names: &[Target]) -> Result<Vec<String>, Failure> {
     let mut subjects = Vec::new();
     for name in names {
-        subjects.push(BackupSubject::Volume(restored_key(client, global, name).await?).to_string());
+        let keys = backed_up_keys(client, global, name).await?;
+        subjects.extend(keys.into_iter().map(|key| BackupSubject::Volume(key).to_string()));
     }
     Ok(subjects)
 }
@@ -156,7 +157,7 @@ async fn subjects(client: &mut Client, global: &Global, names: &[Target]) -> Res
 /// A volume stays after its service has got another one, so its old name still works, but no longer means the live data.
 async fn warn_of_unused(client: &mut Client, global: &Global, names: &[Target]) -> Result<(), Failure> {
     for name in names {
-        let key = restored_key(client, global, name).await?;
+        let key = backed_up_keys(client, global, name).await?.remove(0);
         let listing = volumes::list(client, Some(&key.namespace)).await?;
         if listing.volume(&key).is_some_and(|it| it.service.is_none() && it.scaled_down.is_none()) {
             report(&format!("warning: no service uses {key}; `wharf volume ls` shows the volumes in use\n"));

@@ -42,7 +42,7 @@ pub(super) fn announce(global: &Global) {
 fn is_change(global: &Global) -> bool {
     match Vec::from_iter(global.operands.path.iter().map(String::as_str))[..] {
         // `host add` can create a cluster, and its plan names the one that it changes.
-        [] | ["context" | "login", ..] | ["compose"] | ["host", "add"] => false,
+        [] | ["context" | "login" | "add", ..] | ["compose"] | ["host", "add"] => false,
         ["volume" | "backup", "cp"] | ["volume" | "cluster", "backup"] => false,
         // Scripts expect only the output of their own command.
         [.., "exec"] => stderr().is_terminal(),

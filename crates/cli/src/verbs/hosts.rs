@@ -5,6 +5,8 @@
 //! interrupted one. Start at `add`.
 
 mod add;
+mod loss;
+mod reboot;
 mod remove;
 pub mod upgrade;
 
@@ -36,6 +38,8 @@ pub async fn run(global: &Global, verb: Host) -> Result<Code, Failure> {
     match verb {
         Host::Add(args) => add::run(global, args).await,
         Host::Rm { host, options } => remove::run(global, &host, &options).await,
+        Host::Reboot(args) => reboot::run(global, args).await,
+        Host::Loss { hosts, format } => loss::run(global, hosts, &format.output).await,
         Host::Relay { server } => {
             relay(&server).await.or_fail(format!("no server answers at {server}")).map(|_| Code::Done)
         }

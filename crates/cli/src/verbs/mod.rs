@@ -1,5 +1,6 @@
 //! The commands of the CLI, with one file per command.
 
+mod add;
 pub mod apply;
 mod audit;
 mod authority;
@@ -16,6 +17,7 @@ mod describe;
 mod destination;
 pub mod dev;
 mod diff;
+mod dns_records;
 mod edit;
 mod events;
 mod exec;
@@ -77,6 +79,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Apply(args) => apply::run(global, args).await?,
         Verb::Diff(args) => diff::run(global, args).await?,
         Verb::Convert(args) => convert::run(global, &args)?,
+        Verb::Add { block } => add::run(block)?,
         Verb::Up(args) => return project::up(global, args).await,
         Verb::Down(args) => project::down(global, args).await?,
         Verb::Compose(args) => return Box::pin(project::compose(global, args)).await,

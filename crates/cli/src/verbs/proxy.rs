@@ -13,7 +13,7 @@ use client::{
 use model::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, ProxySettings, SecretText, UpdateServer};
 use proto::v1;
 
-use super::apply::warn_of;
+use super::{apply::warn_of, dns_records};
 use crate::{
     args::{AddZone, ConfigureProxy, Output, Proxy, ProxyDns, ProxySetting},
     credentials::key_files::read_text,
@@ -22,7 +22,8 @@ use crate::{
 };
 
 pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {
-    let routes::Setup { settings, local_authority, .. } = routes::setup(client).await?;
+    let setup = routes::setup(client).await?;
+    let routes::Setup { settings, local_authority, .. } = setup.clone();
     match verb {
         Proxy::Status(format) => status(client, &settings, &format.output).await?,
         Proxy::Configure(wanted) => configure(client, settings, *wanted).await?,
@@ -30,7 +31,7 @@ pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {
             store(client, &settings, false).await?;
             print("certificates that have failed are ordered again; `wharf get routes -A` shows when\n")?;
         }
-        Proxy::Dns(verb) => change_zones(client, settings, verb).await?,
+        Proxy::Dns(verb) => change_zones(client, &setup, verb).await?,
         Proxy::Ca => {
             let help =
                 "it is created for the first route that has `tls: local` or a name such as shop.localhost";
@@ -112,7 +113,8 @@ async fn store(client: &Client, settings: &ProxySettings, force: bool) -> Result
     Ok(answer.into_inner().warnings)
 }
 
-async fn change_zones(client: &Client, mut settings: ProxySettings, verb: ProxyDns) -> Result<(), Failure> {
+async fn change_zones(client: &Client, setup: &routes::Setup, verb: ProxyDns) -> Result<(), Failure> {
+    let mut settings = setup.settings.clone();
     let zones = &mut settings.acme.zones;
     let (force, result) = match verb {
         ProxyDns::Add(wanted) => {
@@ -133,6 +135,10 @@ async fn change_zones(client: &Client, mut settings: ProxySettings, verb: ProxyD
             zones.remove(zones.iter().position(|known| known.name == zone).ok_or_else(unknown)?);
             (false, format!("{zone} was removed; only its names that lead to the cluster can be renewed\n"))
         }
+        ProxyDns::Keep(wanted) => return dns_records::keep(client, setup, wanted).await,
+        ProxyDns::Adopt { names } => return dns_records::adopt(client, setup, names).await,
+        ProxyDns::Release { zone } => return dns_records::release(client, setup, zone).await,
+        ProxyDns::Ls(format) => return dns_records::list(setup, &format.output),
     };
     warn_of(&store(client, &settings, force).await?);
     print(&result)

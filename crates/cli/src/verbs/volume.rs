@@ -12,7 +12,7 @@ use client::{
     Client,
     volumes::{Listing, VolumeView, list, list_again},
 };
-use model::{ServiceKey, Slot, VolumeKey};
+use model::{Replication, ServiceKey, Slot, VolumeKey};
 
 use crate::{
     args::{Global, Volume, target::Target},
@@ -75,6 +75,10 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         Volume::Cancel { name } => {
             let key = find(client, global, &name).await?.volume.key;
             moves::cancel(client, &key).await?;
+        }
+        Volume::Empty { name } => {
+            let key = find(client, global, &name).await?.volume.key;
+            copies::empty(client, &key).await?;
         }
         Volume::Adopt { name, copy } => {
             let (key, _) = find_any(client, global, &name).await?;
@@ -164,12 +168,27 @@ fn existing(listing: &Listing, wanted: &ServiceKey, slot: Option<u32>) -> Result
     }
 }
 
-/// Returns the volume to restore, which need not exist.
-pub(super) async fn restored_key(
+/// Returns the volumes whose off-site backups a name means, at least one. Members need no slot.
+pub(super) async fn backed_up_keys(
     client: &mut Client,
     global: &Global,
     name: &Target,
-) -> Result<VolumeKey, Failure> {
+) -> Result<Vec<VolumeKey>, Failure> {
+    let wanted = name.key(&global.namespace);
+    let listing = list(client, Some(&wanted.namespace)).await?;
+    let all =
+        Vec::from_iter(listing.volumes.iter().map(|it| &it.volume).filter(|it| it.key.name == wanted.name));
+    Ok(match all.iter().find_map(|volume| volume.membership).map(|membership| membership.replication) {
+        Some(Replication::Full) => vec![VolumeKey::of_slot(&wanted, Slot::FIRST, &wanted.name)],
+        Some(Replication::Partial) if name.slot.is_none() => all.iter().map(|it| it.key.clone()).collect(),
+        Some(Replication::Partial | Replication::Off) | None => {
+            vec![restored_key(client, global, name).await?]
+        }
+    })
+}
+
+/// Returns the volume to restore, which need not exist.
+async fn restored_key(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeKey, Failure> {
     let key = name.key(&global.namespace);
     if let Some(found) = existing(&list(client, Some(&key.namespace)).await?, &key, name.slot)? {
         return Ok(found);

@@ -7,6 +7,7 @@ mod access;
 mod cluster;
 mod declared;
 mod job;
+mod kept_zone;
 mod node;
 mod problem;
 mod receiver;
@@ -22,8 +23,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 pub use self::{
-    access::*, cluster::*, declared::*, job::*, node::*, problem::*, receiver::*, replica::*, route::*,
-    service::*, traffic::*, usage::*, volume::*,
+    access::*, cluster::*, declared::*, job::*, kept_zone::*, node::*, problem::*, receiver::*, replica::*,
+    route::*, service::*, traffic::*, usage::*, volume::*,
 };
 use crate::display::utc;
 pub use crate::metadata::Metadata;

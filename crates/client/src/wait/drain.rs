@@ -55,6 +55,11 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> Verdict {
         let detail = Some(format!("{}: {state}", first.volume.key));
         return Verdict::Open(Step { headline, detail }, None);
     }
+    if node.is_in_dns {
+        let headline = "waiting until DNS leads no visitors to it".to_owned();
+        let detail = Some("that takes one TTL; `wharf proxy dns ls` shows the records".to_owned());
+        return Verdict::Open(Step { headline, detail }, None);
+    }
     let names: Vec<String> = staying.iter().map(|shown| shown.volume.key.to_string()).collect();
     let text = match names.first() {
         None => "is drained".to_owned(),

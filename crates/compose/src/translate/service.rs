@@ -118,7 +118,7 @@ impl<'a> Assembler<'a> {
         routes::complete(workload, &mut spec);
         lifecycle::keep_stated_order(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);
-        if !context.is_stack && !workload.needs_several_nodes() {
+        if !context.is_stack && !workload.needs_several_nodes() && !workload.has_members() {
             mounts::share_with_later_replicas(&self.storage, owner, &mut spec);
         }
         networks::allow_callers(context, workload, &mut spec);

@@ -37,6 +37,11 @@ impl<'a> Workload<'a> {
         self.mode != Mode::Global && self.replicas.is_some_and(|(_, count)| count > 1)
     }
 
+    /// Whether the replicas replicate each other, so that each needs its own volumes.
+    pub(super) fn has_members(&self) -> bool {
+        self.owner.text_at("x-wharf.replication").is_some_and(|kind| kind != "none")
+    }
+
     /// Whether the file asks for replicas that cannot be on one node.
     pub(super) fn needs_several_nodes(&self) -> bool {
         let per_node = self.owner.get("deploy.placement.max_replicas_per_node").and_then(Field::integer);

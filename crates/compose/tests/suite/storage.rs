@@ -133,6 +133,25 @@ fn services_that_need_different_nodes_are_not_tied_together() {
 }
 
 #[test]
+fn members_have_their_own_volumes_and_nodes() {
+    let project = |deploy: &str| {
+        let service = format!(
+            "image: a, restart: always, volumes: ['data:/d'], x-wharf: {{replication: full}}, deploy: {deploy}"
+        );
+        translate(&files(), &format!("{{services: {{a: {{{service}}}}}, volumes: {{data: {{}}}}}}"))
+    };
+    for deploy in ["{replicas: 1}", "{replicas: 3, placement: {max_replicas_per_node: 1}}"] {
+        let translation = project(deploy).unwrap();
+        assert_eq!(
+            (mounts(&translation), translation.warnings.len()),
+            (vec!["data".to_owned()], 0),
+            "{deploy}"
+        );
+    }
+    assert!(format!("{:?}", project("{replicas: 3}").err()).contains("max_replicas_per_node: 1"));
+}
+
+#[test]
 fn writable_project_files_exclude_no_way_of_running_or_updating() {
     for settings in [
         "scale: 1",

@@ -20,3 +20,13 @@ services:
       cache: { condition: service_healthy, required: false }
     x-wharf:
       health: { startup: { tcp: { port: 80 } } }
+  member:
+    image: db
+    restart: always
+    healthcheck: { test: check }
+    x-wharf:
+      health: { primary: { http: { port: 8008, path: /primary } } }
+  replicated:
+    extends: member
+    x-wharf:
+      health: { primary: { failures: 5 } }

@@ -12,6 +12,7 @@ mod audit;
 mod backups;
 mod configs;
 mod events;
+mod host_loss;
 mod images;
 mod nodes;
 mod routes;
@@ -40,6 +41,7 @@ pub fn router() -> Router {
         .route("/images", page(images::show))
         .route("/nodes", page(nodes::list))
         .route("/nodes/{name}", page(nodes::show))
+        .route("/loss", page(host_loss::show))
         .route("/charts/services/{namespace}/{name}", page(crate::charts::service))
         .route("/charts/nodes/{name}", page(crate::charts::node))
         .route("/events", page(events::show))

@@ -44,7 +44,7 @@ pub async fn list(visit: Visit) -> Result<Page, Error> {
     let server_row = |member| server_row(member, &silent);
     servers.retain(|member| member.role != Some("removed"));
     let body = html! {
-        (widgets::heading("Nodes", widgets::search(&visit)))
+        (widgets::heading("Nodes", html! { a href="/loss" { "Loss of a host" } (widgets::search(&visit)) }))
         div.card {
             @if lacks_leader {
                 (widgets::empty("No leader", widgets::message(WITHOUT_LEADER)))

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    BackupSubject, CopyRole, FeatureLevel, Name, Node, NodeId, PendingRestore, RestoreCause, VolumeCopy,
-    VolumeKey,
+    BackupSubject, CopyRole, FeatureLevel, Name, Node, NodeId, PendingRestore, Replication, RestoreCause,
+    VolumeCopy, VolumeKey,
 };
 use store::{BackupChange, Rejected, ReportedCopies, State, sole_copies};
 
@@ -13,6 +13,14 @@ use crate::{RequestError, VolumeError};
 pub(super) fn check_removal(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), RequestError> {
     let name = copies.state.node_name(node);
     check_images(copies, node, &name)?;
+    let is_drained = |it: &Arc<Node>| {
+        it.down_since.is_none() && matches!(it.scheduling, model::Scheduling::Draining { .. })
+    };
+    if copies.state.node(node).is_some_and(is_drained) && copies.state.routing().is_in_dns(node) {
+        return Err(RequestError::NodeInUse(format!(
+            "DNS still leads visitors to node {name}; wait with `wharf node drain {name} --wait`, or remove it with --force"
+        )));
+    }
     check_volumes(copies, node, &name)
 }
 
@@ -130,6 +138,19 @@ fn check_in_place(
     }
 }
 
+/// Refuses an archive for a member with a part of the data, which the running others would not match.
+fn check_members_stopped(state: &State, key: &VolumeKey) -> Result<(), RequestError> {
+    let mut users = state.mounting_services(key);
+    let Some(user) = users.find(|it| it.spec.replication == Replication::Partial && it.wanted() > 0) else {
+        return Ok(());
+    };
+    Err(RequestError::VolumeInUse(format!(
+        "the members of {0} have to be restored together: run `wharf scale {0} 0`, restore the volume of each, and deploy \
+         again; or use `wharf backup restore`",
+        user.key
+    )))
+}
+
 fn check_no_run(copies: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), RequestError> {
     let Some(run) = copies.active_run([key]).filter(|_| copies.state.is_shared(key)) else { return Ok(()) };
     Err(RequestError::VolumeInUse(format!(
@@ -190,8 +211,10 @@ pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) 
         return Err(RequestError::VolumeInUse(message));
     }
     check_no_run(copies, key)?;
+    check_members_stopped(state, key)?;
     let group = state.volume_group([key]);
-    if state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id) {
+    let is_elsewhere = state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id);
+    if is_elsewhere && !state.member_gives_way(key, node.info.id) {
         VolumeError::check_fit(state, copies.observed, &group, node.info.id)?;
     }
     match others_in_group(state, key).find(|(_, there)| there.info.id != node.info.id) {

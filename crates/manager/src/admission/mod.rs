@@ -24,7 +24,7 @@ pub use self::{
 };
 use crate::{
     Codec, Manager, NodeRequest, Request, RequestError, VolumeRequest, images::platforms, limits,
-    requests::Change, routes, value_sets::exceeded_limit,
+    requests::Change, routes, value_sets::exceeded_limit, volumes::check_remaining,
 };
 
 impl<C: Codec> Manager<C> {
@@ -97,6 +97,7 @@ impl<C: Codec> Manager<C> {
                 .map_err(RequestError::Dependency),
             routes::check(states, keys.clone()),
             self.check_route_secrets(states, change),
+            services.clone().try_for_each(|service| check_remaining(self.proposed_copies(), after, service)),
             sharing::check_sharing(states, services),
             limits::check(states, keys.map(ObjectKey::namespace).chain(&change.grows)),
             self.check_enforcement(states, declared),

@@ -182,6 +182,8 @@ impl RequestError {
 /// The reason why a volume cannot be copied or shared.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
+    #[error("volume {volume} cannot be emptied: {obstacle}")]
+    NotEmptied { volume: VolumeKey, obstacle: data_planner::losses::Obstacle },
     #[error(
         "service {0} is global, so each of its volumes belongs to one node; `wharf volume backup` saves the \
          data, and `wharf volume rm` deletes it once the node is drained"

@@ -141,6 +141,8 @@ pub enum VolumeRequest {
     Cancel { volume: VolumeKey },
     /// Uses a copy that a node has reported. `None`: the one with the last data, if that is certain.
     Adopt { volume: VolumeKey, copy: Option<CopyId> },
+    /// Lets the member with a volume begin again without data.
+    Empty { volume: VolumeKey },
     /// Deletes an earlier or unknown copy.
     RemoveCopy { volume: VolumeKey, copy: CopyId },
     /// Deletes a volume that no service uses.

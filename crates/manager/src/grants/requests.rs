@@ -98,6 +98,7 @@ impl<C: Codec> Manager<C> {
             }
             VolumeRequest::Restore { volume, .. }
             | VolumeRequest::Cancel { volume }
+            | VolumeRequest::Empty { volume }
             | VolumeRequest::Adopt { volume, .. }
             | VolumeRequest::RemoveCopy { volume, .. }
             | VolumeRequest::Retire { volume }

@@ -160,6 +160,9 @@ fn assignment(
         template =
             Arc::unwrap_or_clone(template).with_written(|name| !state.is_provisional(replica, name)).into();
     }
+    if let Some(membership) = state.membership_of(replica) {
+        membership.set_variables(Arc::make_mut(&mut template));
+    }
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),

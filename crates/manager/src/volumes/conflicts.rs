@@ -52,15 +52,13 @@ pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Op
     let state = copies.state;
     let waiting =
         |reason| Unplaceable { volume_conflict: Some(reason), not_ready: 1, ..Unplaceable::default() };
-    awaited_after_restore(state, replica).map(waiting).or_else(|| copy_conflict(copies, replica)).or_else(
-        || {
-            let mut unchecked = state.after_restore().unchecked.iter().filter_map(|node| state.node(*node));
-            let name = &unchecked.find(|node| node.down_since.is_none())?.info.name;
-            Some(waiting(format!(
-                "the cluster was restored, and node {name} has not reported its replicas yet"
-            )))
-        },
-    )
+    let awaited =
+        awaited_after_restore(state, replica).or_else(|| super::members::awaited_member(copies, replica));
+    awaited.map(waiting).or_else(|| copy_conflict(copies, replica)).or_else(|| {
+        let mut unchecked = state.after_restore().unchecked.iter().filter_map(|node| state.node(*node));
+        let name = &unchecked.find(|node| node.down_since.is_none())?.info.name;
+        Some(waiting(format!("the cluster was restored, and node {name} has not reported its replicas yet")))
+    })
 }
 
 fn copy_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {

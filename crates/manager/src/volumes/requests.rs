@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use data_planner::paused_writer;
+use data_planner::{losses::node_for_empty, paused_writer};
 use model::{
-    CopyId, Desired, FeatureLevel, Millis, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
-    TransferPurpose, VolumeCopy, VolumeKey,
+    CopyId, Desired, FeatureLevel, GroupMembership, Millis, Mode, NodeId, Timestamp, Transfer, TransferKey,
+    TransferPhase, TransferPurpose, VolumeCopy, VolumeKey,
 };
 use store::{GroupUser, Rejected, ReportedCopies, State, VolumeChange, VolumeGroup};
 
@@ -46,6 +46,10 @@ impl<C: Codec> Manager<C> {
             }
             VolumeRequest::Restore { volume, copy } => VolumeChange::Restore { volume, copy },
             VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
+            VolumeRequest::Empty { volume } => match node_for_empty(self.proposed_copies(), &volume) {
+                Ok(node) => VolumeChange::Empty { volume, node },
+                Err(obstacle) => return Err(VolumeError::NotEmptied { volume, obstacle }.into()),
+            },
             VolumeRequest::Retire { volume } if self.proposed_state().level() >= FeatureLevel::RECOVERY => {
                 VolumeChange::Retire { volume }
             }
@@ -99,7 +103,12 @@ impl<C: Codec> Manager<C> {
             let mut replicas = state.replicas_of(&user.service.key).filter(|one| user.has_slot(one.slot));
             replicas.any(|replica| replica.desired == Desired::Running && replica.node.is_some())
         };
-        if group.users.iter().any(runs) {
+        let group_of = |membership: Option<GroupMembership>| Some(membership?.group);
+        let restarts_members = state
+            .volumes()
+            .kept(&volume, id)
+            .is_some_and(|kept| group_of(kept.membership) != group_of(state.membership(&volume)));
+        if group.users.iter().any(runs) && !(restarts_members && state.member_gives_way(&volume, copy.node)) {
             // Unlike for a move, the user cannot choose another node.
             let is_open = state.node(copy.node).is_some_and(|node| node.scheduling.is_open());
             VolumeError::check_fit(state, &self.observed, &group, copy.node).map_err(
@@ -115,14 +124,15 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the adoptions that accompany that of a deleted volume, so that no replica gets a mixture of old and new data:
-    /// of the volumes that were deleted with it, and that its replicas mount or that do not exist.
+    /// of the volumes that were deleted with it, and that its replicas or the other members mount, or that do not exist.
     pub(crate) fn companions(&self, change: &VolumeChange) -> Vec<VolumeChange> {
         let copies = self.proposed_copies();
         let VolumeChange::Adopt { volume, copy, .. } = change else { return Vec::new() };
         let Some((deleted_at, _)) = copies.deleted(volume).find(|(_, id)| *id == copy.id) else {
             return Vec::new();
         };
-        let group = copies.state.volume_group([volume]).volumes;
+        let mut group = copies.state.volume_group([volume]).volumes;
+        group.extend(copies.state.member_volumes(volume).iter().map(|member| member.key.clone()));
         let others = BTreeSet::from_iter(copies.all_unknown().into_iter().map(|unknown| unknown.volume));
         let belongs = |other: &VolumeKey| {
             other != volume

@@ -277,6 +277,7 @@ fn unseen(replica: ReplicaId) -> Observed {
         phase: Phase::Assigned,
         ready_since: None,
         longest_ready: Some(Millis::ZERO),
+        is_primary: false,
         timeline: Timeline::default(),
         address: None,
         containers: vec![main],

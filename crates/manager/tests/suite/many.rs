@@ -233,6 +233,7 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
         phase: Phase::Running,
         ready_since: Some(now),
         longest_ready: Some(Millis::ZERO),
+        is_primary: false,
         timeline: Timeline { started: Some(now), ready: Some(now), ..Timeline::default() },
         address: None,
         containers: vec![ContainerObserved {

@@ -406,6 +406,9 @@ fn service(key: &ServiceKey, listed: &ListedService) -> String {
     if listed.holds && (listed.serve_unready || !listed.routes.is_empty()) {
         rules += &format!(" {key} holds");
     }
+    if listed.needs_primary {
+        rules += &format!(" {key} has the primary {:?}", listed.primary);
+    }
     if listed.admits_peers {
         rules += &format!(" {key} admits peers");
     }

@@ -13,6 +13,7 @@
 //! n1 hangs                  an agent falls silent, and its session stays open
 //! n1 sees web.1@1 ready     an agent reports a replica as ready, prepared, refused (the node cannot prepare it),
 //!                           failed, completed or removed
+//! n1 promotes db.1@1 | n1 demotes db.1@1              an agent reports the role of a replica
 //! n1 measures web.1@1 40    an agent reports that the containers of a replica have written 40 MiB
 //! session 1 sees web.1@1 failed | session 1 ends      late events of a session
 //! n1 has hello:2            an agent reports its complete list of images
@@ -171,6 +172,13 @@ impl Script {
                 let id = self.cluster.printer.find(label).unwrap();
                 let agent = self.agent(node);
                 let observed = vec![agent.apply_event(id, replica_event(event), now)];
+                self.report(node, Report { observed, ..Report::default() })
+            }
+            [node, change @ ("promotes" | "demotes"), label] => {
+                let (id, now) = (self.cluster.printer.find(label).unwrap(), self.agent_clock(node));
+                let seen = self.agent(node).seen.get_mut(&id).unwrap();
+                (seen.is_primary, seen.timeline.promoted) = (*change == "promotes", Some(now));
+                let observed = vec![seen.clone()];
                 self.report(node, Report { observed, ..Report::default() })
             }
             [node, "measures", label, mebibytes] => {

@@ -64,6 +64,12 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
                 _ => return None,
             }
         }
+        "primary" => {
+            let (action, second) =
+                (model::ProbeAction::Exec { command: vec![value.to_owned()] }, Millis(1_000));
+            template.main.health.primary =
+                Some(model::Probe { action, interval: second, timeout: second, successes: 1, failures: 1 });
+        }
         "partition" if value == "stop" => template.on_partition = OnPartition::Stop,
         "image" => template.main.image.reference = value.to_owned(),
         // A changed environment creates a new revision.
@@ -174,6 +180,11 @@ fn set_scheduling(spec: &mut ServiceSpec, name: &str, value: &str) -> Option<()>
         ("unavailable", _) => spec.update.max_unavailable = CountOrPercent::Count(value.parse().ok()?),
         ("one-per", "node") => spec.placement.one_per = Some(Node::NAME_LABEL.to_owned()),
         ("one-per", _) => spec.placement.one_per = Some(value.to_owned()),
+        ("replication", "full") => spec.replication = model::Replication::Full,
+        ("replication", "partial") => spec.replication = model::Replication::Partial,
+        ("recover", _) => {
+            spec.node_loss.recover_after = Some(Millis::from_secs(value.strip_suffix('s')?.parse().ok()?))
+        }
         ("spread", _) => spec.placement.spread = Some(value.to_owned()),
         ("after", _) => spec.depends_on.extend([value.parse::<model::Name>().ok()?]),
         ("after-start", _) => {
@@ -189,6 +200,11 @@ fn set_scheduling(spec: &mut ServiceSpec, name: &str, value: &str) -> Option<()>
         ("with", _) => spec.placement.with.push(value.parse().ok()?),
         ("apart", _) => spec.placement.apart_from.push(value.parse().ok()?),
         ("reserved", _) => spec.placement.reserved = Some(value.to_owned()),
+        ("respread", _) => spec.repairs.spread = value.parse().ok()?,
+        ("after-optional", _) => {
+            spec.depends_on.push(value.parse().ok()?);
+            spec.depends_on_optional.push(value.parse().ok()?);
+        }
         ("rebalance", _) => spec.placement.rebalance = value.parse().ok()?,
         _ => return None,
     }

@@ -1,5 +1,9 @@
 //! Moves, drains and adoptions of volumes, also after the restore of a cluster backup and jumps of the clock.
 
+mod backups;
+mod members;
+mod recoveries;
+
 use manager::{Request, RequestId, View, VolumeRequest, drain};
 use model::{
     CopyId, Desired, FeatureLevel, Millis, Name, NodeId, Phase, Slot, Volume, VolumeCopy, VolumeKey,
@@ -47,9 +51,13 @@ impl Test {
 
     /// Sends a request, and returns its answer.
     fn ask(&mut self, request: VolumeRequest) -> String {
+        self.send(Request::Volume(request))
+    }
+
+    fn send(&mut self, request: Request) -> String {
         self.requests += 1;
         let (id, cluster) = (self.requests, &mut self.script.cluster);
-        let event = cluster.request(1, RequestId(id), Request::Volume(request));
+        let event = cluster.request(1, RequestId(id), request);
         cluster.deliver(1, vec![event]);
         let output = self.run("tick");
         output.lines().find_map(|line| line.strip_prefix(&format!("1 answers #{id}: "))).unwrap().to_owned()

@@ -42,6 +42,10 @@ fn obstacle(spec: &ServiceSpec) -> Option<(String, &'static str)> {
         ("a global service has one replica on each node", REMOVE)
     } else if template.on_partition == OnPartition::Stop {
         ("`onPartition: stop` promises that at most one replica of a slot runs", REMOVE)
+    } else if template.main.health.primary.is_some() {
+        ("with `health.primary` one replica gets all the traffic", REMOVE)
+    } else if spec.has_members() {
+        ("with `replication` one replica is replaced at a time", REMOVE)
     } else if template.host_network {
         ("with `hostNetwork` only one replica can listen on a port", REMOVE)
     } else if template.runs_once() {

@@ -13,7 +13,8 @@ use crate::shape::record::{Fields, Record, lens};
 pub(super) fn rules_of_service() -> Record<PlacementRules> {
     let fields = rules().field(
         "rebalance",
-        "Whether replicas move by themselves when they are spread unevenly, as after a drain. Volumes never move.",
+        "Whether the cluster runs `wharf rebalance` for the service after each change of a node. Volumes never move. \
+         Without it, only `repairs.spread` moves replicas.",
         BOOLEAN,
         lens!(rebalance),
     );
@@ -98,6 +99,14 @@ pub(crate) fn node_loss() -> Record<NodeLoss> {
          time keeps them; a node that returns later stops them.",
         Span { min: Millis::ZERO, max: DAY },
         lens!(replace_after),
+    )
+    .optional(
+        "recoverAfter",
+        "How long a node that is down may take to return before its volumes are replaced on another node. With \
+         `replication`, the member begins empty, by default after 15 minutes. Other services need `onPartition: stop`, \
+         and continue with their last backup, which lacks the later writes; by default they wait.",
+        Span { min: Millis::ZERO, max: Millis(30 * DAY.0) },
+        lens!(recover_after),
     );
     let about = "The replacement of replicas whose node is lost. A change creates no new revision.";
     Record::new("NodeLoss", about, NodeLoss::default(), fields)

@@ -16,13 +16,16 @@ use crate::shape::record::{Fields, Record, lens};
 use crate::shape::{Shape, Table, Via};
 
 /// The value of `health: none`.
-const NONE: Health = Health { startup: None, readiness: None, liveness: None, ignore_image: true };
+const NONE: Health =
+    Health { startup: None, readiness: None, liveness: None, primary: None, ignore_image: true };
 
 pub(crate) fn health() -> OrWord<Record<Health>> {
     OrWord { word: "none", means: NONE, shape: probes() }
 }
 
 fn probes() -> Record<Health> {
+    // One slow answer must not reset all connections. A new primary takes over without waiting for these failures.
+    let primary = Probe { timeout: Millis::from_secs(2), ..defaults(1, 2) };
     let fields = Fields::<Health>::new()
         .optional(
             "startup",
@@ -41,6 +44,14 @@ fn probes() -> Record<Health> {
             "If it fails, the container is restarted.",
             probe("LivenessProbe", "Checks whether the program has to be restarted.", defaults(10, 3)),
             lens!(liveness),
+        )
+        .optional(
+            "primary",
+            "The name, the published ports and the routes of the service lead only to the ready replica that passes \
+             it. Connections wait while there is none, and those to a former primary are reset. Only for the main \
+             container of a service.",
+            probe("PrimaryProbe", "Checks whether this replica is the primary.", primary),
+            lens!(primary),
         );
     let about = "The health probes of a container. Without a readiness probe and a HEALTHCHECK in its image, a running container is \
                  ready.";

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use model::{
-    ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, Repairs, RestartUnhealthy, ServiceSpec,
-    SessionAffinity,
+    ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, Repairs, Replication, RestartUnhealthy,
+    ServiceSpec, SessionAffinity,
 };
 
 use super::{allow_from, backup, job, placement, probe, route, template};
@@ -213,7 +213,15 @@ fn settings() -> Fields<ServiceSpec> {
             probe::check_timings(),
             lens!(check_timing),
         )
-        .field("repairs", "What wharf does about replicas that run but fail. A change replaces no replica.", repairs(), lens!(repairs))
+        .field("repairs", "What wharf does about replicas that run but fail, or crowd on one node. A change replaces no replica.", repairs(), lens!(repairs))
+        .field(
+            "replication",
+            "Whether the replicas replicate each other, like the members of a database. `full`: each has all the data. \
+             `partial`: each has a part. With both, updates, drains and repairs stop one replica at a time, only while \
+             the others are ready, and the primary last.",
+            OneOf(&[("none", Replication::Off), ("partial", Replication::Partial), ("full", Replication::Full)]),
+            lens!(replication),
+        )
 }
 
 fn repairs() -> Record<Repairs> {
@@ -226,6 +234,13 @@ fn repairs() -> Record<Repairs> {
             OneOf(&[("auto", Auto), ("always", Always), ("never", Never)]),
             lens!(restart),
         )
-        .field("avoid", "Whether routes avoid a replica that answers with errors while others work.", BOOLEAN, lens!(avoid));
+        .field("avoid", "Whether routes avoid a replica that answers with errors while others work.", BOOLEAN, lens!(avoid))
+        .field(
+            "spread",
+            "Whether replicas without data that crowd on one node move, one at a time, to a node that has returned or was \
+             added.",
+            BOOLEAN,
+            lens!(spread),
+        );
     Record::new("Repairs", "The repairs that wharf makes by itself.", Repairs::default(), fields)
 }

@@ -28,6 +28,7 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ("Job", "dualStack", NO_CALLERS),
     ("Job", "containerFiles", "remove it: each attempt gets new containers"),
     ("Job", "repairs", NO_CALLERS),
+    ("Job", "replication", NO_CALLERS),
     ("Job", "checkTiming", "remove it: nothing waits for the readiness of a job"),
     ("Job", "preDeploy", "only services have it; use `initContainers`, or `dependsOn` with another job"),
     ("JobPlacement", "rebalance", "remove it: an attempt stays on its node until it ends"),

@@ -133,7 +133,8 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
     let image_policy = select(vec![ImagePolicy::Always, ImagePolicy::Keep]);
     (0u32..=10_000, template(), placement(), millis(0, 86_400_000), vec(name(), 0..3), image_policy)
         .prop_flat_map(|(replicas, template, placement, replace_after, depends_on, image_policy)| {
-            let node_loss = NodeLoss { replace_after };
+            let node_loss =
+                NodeLoss { replace_after, recover_after: (replicas % 2 == 0).then_some(replace_after) };
             let only_stop_first = template.runs_once();
             let on_drain = if replicas % 2 == 0 || template.volumes().is_empty() {
                 OnDrain::Wait
@@ -152,6 +153,8 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 depends_on: depends_on.clone(),
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
                 depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                replication: [model::Replication::Off, model::Replication::Partial, model::Replication::Full]
+                    [replicas as usize % 3],
                 repairs: model::Repairs {
                     restart: [
                         model::RestartUnhealthy::Auto,
@@ -159,6 +162,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                         model::RestartUnhealthy::Never,
                     ][replicas as usize % 3],
                     avoid: replicas % 2 == 0,
+                    spread: replicas % 5 > 0,
                 },
                 check_timing: check_timing(&template, replicas),
                 image_policy,
@@ -496,6 +500,7 @@ fn health(ports: Vec<Port>) -> BoxedStrategy<Health> {
         startup,
         readiness,
         liveness,
+        primary: None,
         ignore_image: false,
     });
     let none = Just(Health { ignore_image: true, ..Health::default() });

@@ -57,12 +57,13 @@ impl ServiceSpec {
             replicas: _, // The limits of the namespace bound all amounts.
             update,
             placement,
-            node_loss: NodeLoss { replace_after: _ },
+            node_loss: NodeLoss { replace_after: _, recover_after: _ },
             depends_on: _, // Here and in `placement`, names are those of the own namespace.
             depends_on_start: _,
             depends_on_optional: _,
             check_timing: _,
             repairs: _,
+            replication: _,
             image_policy: _,
             image_volumes: _,
             container_files: _,

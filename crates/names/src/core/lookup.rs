@@ -108,7 +108,9 @@ fn is_alone(zone: &Zone, address: Ipv4Addr, service: &Service<'_>) -> bool {
     zone.caller(address).is_some_and(|caller| {
         let is_own = (&caller.service.namespace, &caller.service.name) == (service.namespace, service.name);
         let mut slots = service.records.slots.keys();
-        is_own && caller.slot.is_some_and(|own| slots.all(|slot| *slot == own))
+        is_own
+            && !service.records.needs_primary
+            && caller.slot.is_some_and(|own| slots.all(|slot| *slot == own))
     })
 }
 

@@ -37,6 +37,8 @@ pub struct Caller {
 pub struct ServiceRecords {
     /// The stable address in front of all replicas. `None`: the name has the addresses of the ready replicas.
     pub virtual_address: Option<Ipv4Addr>,
+    /// Whether the name leads only to a primary, also for the replicas of the service.
+    pub needs_primary: bool,
     /// The ready replicas of each slot. A rollout can have two in one slot for a while.
     pub slots: BTreeMap<u32, BTreeSet<Ipv4Addr>>,
     /// The replicas that are not ready yet. Only the name of their slot leads to them, if it has no ready one. So the

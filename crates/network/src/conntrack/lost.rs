@@ -1,8 +1,8 @@
-//! Finds the TCP connections with sandboxes on unreachable hosts.
+//! Finds the TCP connections with sandboxes on unreachable hosts, or with former primaries.
 
 use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
 use super::{Flow, Scope, delete, flows, uapi};
@@ -63,6 +63,20 @@ pub(crate) fn find(
     let flows = flows(socket, versions, &[Scope::all(Protocol::Tcp)].into())?.into_iter();
     let lost = flows.filter_map(|(_, flow)| LostFlow::new(flow, hosts.keys()));
     Ok(lost.filter(|lost| hosts[&lost.host] == Abandon::All || lost.connection.is_none()).collect())
+}
+
+/// Returns the flows that the load balancer of this host has sent to these backends.
+pub(crate) fn find_balanced(
+    socket: &mut Socket,
+    versions: &[IpVersion],
+    backends: &BTreeSet<Ipv4Addr>,
+) -> Result<Vec<LostFlow>, Error> {
+    let flows = flows(socket, versions, &[Scope::all(Protocol::Tcp)].into())?.into_iter();
+    let balanced = flows.filter(|(_, flow)| flow.translated).filter_map(|(_, flow)| {
+        let backend = sandbox_address(flow.reply_source.0).filter(|address| backends.contains(address))?;
+        LostFlow::new(flow, [Subnet::of_one(backend)].iter())
+    });
+    Ok(balanced.collect())
 }
 
 pub(crate) fn delete_all(socket: &mut Socket, lost: &[LostFlow]) -> Result<(), Error> {

@@ -10,7 +10,10 @@
 //! A host that was only paused still has its own. If this host was the one without a network, clients that reached the
 //! other one through a published port of this host have not received the first reset.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use super::Network;
 use crate::{
@@ -49,6 +52,23 @@ impl Network {
         let ends: Vec<_> = dropped.flat_map(|connection| [connection.lost, connection.remaining]).collect();
         self.firewall.lock().reset(&ends)?;
         balancer.challenger.send(&ends);
+        Ok(ends.len() / 2)
+    }
+
+    /// Resets both ends of the connections that published ports and virtual addresses have sent to these backends, in the
+    /// same steps. Connections to their own addresses stay. Returns the number of connections.
+    pub fn reset_balanced(&self, backends: &BTreeSet<Ipv4Addr>) -> Result<usize, Error> {
+        let mut balancer = self.balancer.lock();
+        let found = lost::find_balanced(&mut balancer.flows, self.factory.versions(), backends)?;
+        let established = found.iter().filter_map(|lost| lost.connection);
+        let ends: Vec<_> =
+            established.flat_map(|connection| [connection.remaining, connection.lost]).collect();
+        if !ends.is_empty() {
+            self.firewall.lock().reset(&ends)?;
+        }
+        let deleted = lost::delete_all(&mut balancer.flows, &found);
+        balancer.challenger.send(&ends);
+        deleted?;
         Ok(ends.len() / 2)
     }
 

@@ -77,6 +77,12 @@ pub struct ServiceSpec {
     /// Absent for the default. Since feature level 23.
     #[prost(message, optional, tag = "29")]
     pub repairs: ::core::option::Option<Repairs>,
+    /// Since feature level 23.
+    #[prost(enumeration = "Replication", tag = "30")]
+    pub replication: i32,
+    /// The time between the loss of a node and the replacement of its volumes. Since feature level 23.
+    #[prost(uint64, optional, tag = "31")]
+    pub recover_after_ms: ::core::option::Option<u64>,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -103,6 +109,9 @@ pub struct Repairs {
     /// Whether proxies avoid a replica that answers with errors while others work.
     #[prost(bool, tag = "2")]
     pub avoid: bool,
+    /// Whether replicas without data leave a crowded node for one that has returned or was added.
+    #[prost(bool, tag = "3")]
+    pub spread: bool,
 }
 /// Determines when and how often the template of a job runs to completion.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -826,6 +835,9 @@ pub struct Health {
     /// Ignores the health check that the image declares.
     #[prost(bool, tag = "4")]
     pub ignore_image: bool,
+    /// Only for the main container of a service. Since feature level 23.
+    #[prost(message, optional, tag = "5")]
+    pub primary: ::core::option::Option<Probe>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Probe {
@@ -1127,6 +1139,36 @@ pub struct ReportedSpec {
     pub ports: ::prost::alloc::vec::Vec<Port>,
     #[prost(message, optional, tag = "3")]
     pub exposure: ::core::option::Option<Exposure>,
+}
+/// The share of the data that each replica has, if they replicate each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Replication {
+    Off = 0,
+    Partial = 1,
+    Full = 2,
+}
+impl Replication {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Off => "REPLICATION_OFF",
+            Self::Partial => "REPLICATION_PARTIAL",
+            Self::Full => "REPLICATION_FULL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPLICATION_OFF" => Some(Self::Off),
+            "REPLICATION_PARTIAL" => Some(Self::Partial),
+            "REPLICATION_FULL" => Some(Self::Full),
+            _ => None,
+        }
+    }
 }
 /// Whether a replica is restarted that was ready, and keeps failing its readiness probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2708,6 +2750,9 @@ pub struct Observed {
     /// Absent: none runs or has failed.
     #[prost(message, optional, tag = "13")]
     pub hooks: ::core::option::Option<ObservedHooks>,
+    /// Whether the replica passes the probe `primary`.
+    #[prost(bool, tag = "14")]
+    pub is_primary: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ObservedHooks {
@@ -2744,6 +2789,9 @@ pub struct Timeline {
     pub started_unix_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
     pub ready_unix_ms: ::core::option::Option<u64>,
+    /// The last time at which the replica became the primary.
+    #[prost(uint64, optional, tag = "5")]
+    pub promoted_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ContainerObserved {
@@ -3491,6 +3539,9 @@ pub struct Volume {
     /// By the ids of copies. See `model::DataTimes`.
     #[prost(message, optional, tag = "8")]
     pub data_times: ::core::option::Option<volume::DataTimes>,
+    /// Only for the volumes of services with `replication`. Since feature level 23.
+    #[prost(message, optional, tag = "9")]
+    pub membership: ::core::option::Option<GroupMembership>,
 }
 /// Nested message and enum types in `Volume`.
 pub mod volume {
@@ -3507,7 +3558,22 @@ pub mod volume {
         pub copy: ::core::option::Option<super::VolumeCopy>,
         #[prost(uint64, tag = "2")]
         pub until_unix_ms: u64,
+        #[prost(message, optional, tag = "3")]
+        pub membership: ::core::option::Option<super::GroupMembership>,
+        /// The time of the backup by which the cluster itself has replaced this copy, which stays until a user removes it.
+        #[prost(uint64, optional, tag = "4")]
+        pub newer_than_unix_ms: ::core::option::Option<u64>,
     }
+}
+/// The values of `WHARF_GROUP` and `WHARF_START` for one copy of a volume.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMembership {
+    #[prost(fixed64, tag = "1")]
+    pub group: u64,
+    #[prost(enumeration = "MemberStart", tag = "2")]
+    pub start: i32,
+    #[prost(enumeration = "Replication", tag = "3")]
+    pub replication: i32,
 }
 /// The copying of all volumes of one slot, or of one group, to new directories on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3622,7 +3688,10 @@ pub mod volume_transfer {
 pub struct VolumeChange {
     #[prost(uint64, tag = "9")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "volume_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12")]
+    #[prost(
+        oneof = "volume_change::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13"
+    )]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
 /// Nested message and enum types in `VolumeChange`.
@@ -3662,6 +3731,13 @@ pub mod volume_change {
         pub volume: ::core::option::Option<super::VolumeKey>,
         #[prost(message, optional, tag = "2")]
         pub copy: ::core::option::Option<super::VolumeCopy>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Empty {
+        #[prost(message, optional, tag = "1")]
+        pub volume: ::core::option::Option<super::VolumeKey>,
+        #[prost(fixed64, tag = "2")]
+        pub node: u64,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Copies {
@@ -3705,6 +3781,9 @@ pub mod volume_change {
         /// Removes a volume, and keeps its current copy for a day.
         #[prost(message, tag = "12")]
         Retire(super::VolumeKey),
+        /// Gives all volumes of a member empty copies. Since feature level 23.
+        #[prost(message, tag = "13")]
+        Empty(Empty),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.
@@ -3963,11 +4042,13 @@ pub struct MoveVolumeResponse {
 pub struct ChangeVolumeRequest {
     #[prost(message, optional, tag = "1")]
     pub volume: ::core::option::Option<VolumeKey>,
-    #[prost(oneof = "change_volume_request::Change", tags = "2, 3, 4")]
+    #[prost(oneof = "change_volume_request::Change", tags = "2, 3, 4, 5")]
     pub change: ::core::option::Option<change_volume_request::Change>,
 }
 /// Nested message and enum types in `ChangeVolumeRequest`.
 pub mod change_volume_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Empty {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Cancel {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3987,6 +4068,9 @@ pub mod change_volume_request {
         /// Deletes the earlier or unknown copy with this id. The answer follows when its node has freed the space.
         #[prost(fixed64, tag = "4")]
         RemoveCopy(u64),
+        /// Lets the member that has the volume begin again without data. Since feature level 23.
+        #[prost(message, tag = "5")]
+        Empty(Empty),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4094,6 +4178,38 @@ pub struct BackupChoice {
     #[prost(uint64, optional, tag = "2")]
     pub not_after_unix_ms: ::core::option::Option<u64>,
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MemberStart {
+    Unspecified = 0,
+    First = 1,
+    Restored = 2,
+    Join = 3,
+}
+impl MemberStart {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MEMBER_START_UNSPECIFIED",
+            Self::First => "MEMBER_START_FIRST",
+            Self::Restored => "MEMBER_START_RESTORED",
+            Self::Join => "MEMBER_START_JOIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MEMBER_START_UNSPECIFIED" => Some(Self::Unspecified),
+            "MEMBER_START_FIRST" => Some(Self::First),
+            "MEMBER_START_RESTORED" => Some(Self::Restored),
+            "MEMBER_START_JOIN" => Some(Self::Join),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalanceRequest {
     #[prost(string, tag = "1")]
@@ -4138,11 +4254,56 @@ pub struct UnfitReplicas {
     #[prost(message, optional, tag = "2")]
     pub reason: ::core::option::Option<Unplaceable>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForecastLossRequest {
+    /// Names of nodes or servers. Empty: all.
+    #[prost(string, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastLossResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<forecast_loss_response::Host>,
+}
+/// Nested message and enum types in `ForecastLossResponse`.
+pub mod forecast_loss_response {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Host {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        /// The most severe first.
+        #[prost(message, repeated, tag = "2")]
+        pub costs: ::prost::alloc::vec::Vec<Cost>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Cost {
+        /// Such as `route-down`. `deploy/reference/hosts.md` lists the kinds. Newer servers may have further ones.
+        #[prost(string, tag = "1")]
+        pub kind: ::prost::alloc::string::String,
+        /// `critical`, `warning` or `note`.
+        #[prost(string, tag = "2")]
+        pub severity: ::prost::alloc::string::String,
+        /// The route, service, volume or image, as commands take it. Empty for the cluster.
+        #[prost(string, tag = "3")]
+        pub name: ::prost::alloc::string::String,
+        /// The service whose replicas are missing.
+        #[prost(string, optional, tag = "4")]
+        pub cause: ::core::option::Option<::prost::alloc::string::String>,
+        /// The age of the last backup of a lost volume.
+        #[prost(uint64, optional, tag = "5")]
+        pub backup_age_ms: ::core::option::Option<u64>,
+        #[prost(string, tag = "6")]
+        pub text: ::prost::alloc::string::String,
+        /// Empty if nothing would help.
+        #[prost(string, tag = "7")]
+        pub remedy: ::prost::alloc::string::String,
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoutingChange {
     #[prost(uint64, tag = "5")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "routing_change::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "routing_change::Kind", tags = "1, 2, 3, 4, 6, 7, 8")]
     pub kind: ::core::option::Option<routing_change::Kind>,
 }
 /// Nested message and enum types in `RoutingChange`.
@@ -4158,6 +4319,13 @@ pub mod routing_change {
         RemoveCertificate(::prost::alloc::string::String),
         #[prost(message, tag = "4")]
         PutAccount(super::IssuerAccount),
+        #[prost(message, tag = "6")]
+        KeepZone(super::ZoneSettings),
+        /// The name of a zone.
+        #[prost(string, tag = "7")]
+        ReleaseZone(::prost::alloc::string::String),
+        #[prost(message, tag = "8")]
+        ReportZone(super::ZoneReport),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4231,6 +4399,86 @@ pub mod dns_zone {
         #[prost(message, tag = "3")]
         Rfc2136(super::UpdateServer),
     }
+}
+/// A zone in which the cluster keeps the A and AAAA records of its routes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptZone {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<ZoneSettings>,
+    #[prost(message, optional, tag = "2")]
+    pub status: ::core::option::Option<ZoneStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ZoneSettings {
+    /// The name of a `DnsZone`.
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub ttl_seconds: u32,
+    /// The records have the main addresses of the nodes in place of their public ones.
+    #[prost(bool, tag = "3")]
+    pub is_private: bool,
+    /// The names that have records without a route.
+    #[prost(string, repeated, tag = "4")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names whose foreign records are replaced. That is tried once for each generation.
+    #[prost(string, repeated, tag = "5")]
+    pub adopted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The server sets this field and the following ones. It grows with each request.
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    /// The cluster that the marks of the records name, and the one that it has replaced.
+    #[prost(fixed64, tag = "7")]
+    pub owner: u64,
+    #[prost(fixed64, optional, tag = "8")]
+    pub predecessor: ::core::option::Option<u64>,
+    /// Set in a restored state, until the next request.
+    #[prost(bool, tag = "9")]
+    pub is_paused: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ZoneReport {
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub status: ::core::option::Option<ZoneStatus>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ZoneStatus {
+    /// The last generation of the settings for which all names were tried.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub hosts: ::prost::alloc::vec::Vec<ZoneHost>,
+    #[prost(message, repeated, tag = "3")]
+    pub names: ::prost::alloc::vec::Vec<ZoneName>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ZoneHost {
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "HostListing", tag = "3")]
+    pub listing: i32,
+    /// The IP addresses with which it was last listed.
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why it is not listed.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ZoneName {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "RecordState", tag = "2")]
+    pub state: i32,
+    /// The name had the mark of this cluster when it was last read or written.
+    #[prost(bool, tag = "3")]
+    pub is_own: bool,
+    #[prost(string, tag = "4")]
+    pub detail: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateServer {
@@ -4472,6 +4720,87 @@ pub struct TrialAnswer {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum HostListing {
+    Unspecified = 0,
+    Listed = 1,
+    /// It should leave, but no host is healthy.
+    Last = 2,
+    /// Its records are being removed, or resolvers may still have them.
+    Leaving = 3,
+    Absent = 4,
+}
+impl HostListing {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HOST_LISTING_UNSPECIFIED",
+            Self::Listed => "HOST_LISTING_LISTED",
+            Self::Last => "HOST_LISTING_LAST",
+            Self::Leaving => "HOST_LISTING_LEAVING",
+            Self::Absent => "HOST_LISTING_ABSENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HOST_LISTING_UNSPECIFIED" => Some(Self::Unspecified),
+            "HOST_LISTING_LISTED" => Some(Self::Listed),
+            "HOST_LISTING_LAST" => Some(Self::Last),
+            "HOST_LISTING_LEAVING" => Some(Self::Leaving),
+            "HOST_LISTING_ABSENT" => Some(Self::Absent),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RecordState {
+    Unspecified = 0,
+    Pending = 1,
+    Kept = 2,
+    /// No route has the name any more.
+    Unused = 3,
+    /// A CNAME record leads to another name of the cluster.
+    Alias = 4,
+    /// The cluster does not write the records unless a user adopts the name.
+    Foreign = 5,
+    Failed = 6,
+}
+impl RecordState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RECORD_STATE_UNSPECIFIED",
+            Self::Pending => "RECORD_STATE_PENDING",
+            Self::Kept => "RECORD_STATE_KEPT",
+            Self::Unused => "RECORD_STATE_UNUSED",
+            Self::Alias => "RECORD_STATE_ALIAS",
+            Self::Foreign => "RECORD_STATE_FOREIGN",
+            Self::Failed => "RECORD_STATE_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RECORD_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RECORD_STATE_PENDING" => Some(Self::Pending),
+            "RECORD_STATE_KEPT" => Some(Self::Kept),
+            "RECORD_STATE_UNUSED" => Some(Self::Unused),
+            "RECORD_STATE_ALIAS" => Some(Self::Alias),
+            "RECORD_STATE_FOREIGN" => Some(Self::Foreign),
+            "RECORD_STATE_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum RiseOf {
     Unspecified = 0,
     Errors = 1,
@@ -4667,6 +4996,12 @@ pub struct ProxyStatus {
     /// A load balancer has asked for the health of this host within the last minute.
     #[prost(bool, tag = "9")]
     pub is_health_checked: bool,
+    /// The proxy answers the health check of load balancers with an error.
+    #[prost(bool, tag = "10")]
+    pub fails_health_check: bool,
+    /// The host's own IP addresses on its default routes.
+    #[prost(string, repeated, tag = "11")]
+    pub default_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The responses of one route and revision.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4759,6 +5094,31 @@ pub struct GetProxyResponse {
     /// The addresses of the nodes that are to run a proxy. Empty while the cluster has no route.
     #[prost(fixed32, repeated, tag = "3")]
     pub addresses_ipv4: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, repeated, tag = "4")]
+    pub kept_zones: ::prost::alloc::vec::Vec<KeptZone>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeepZoneRequest {
+    #[prost(oneof = "keep_zone_request::Change", tags = "1, 2")]
+    pub change: ::core::option::Option<keep_zone_request::Change>,
+}
+/// Nested message and enum types in `KeepZoneRequest`.
+pub mod keep_zone_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// Replaces the settings of a zone.
+        #[prost(message, tag = "1")]
+        Keep(super::ZoneSettings),
+        /// The name of a zone whose records stay as they are from now on.
+        #[prost(string, tag = "2")]
+        Release(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeepZoneResponse {
+    /// The status of the zone reaches this generation when the leader has tried all names.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureProxyRequest {
@@ -5724,6 +6084,9 @@ pub struct PendingRestore {
     pub failure: ::core::option::Option<BackupFailure>,
     #[prost(uint64, optional, tag = "7")]
     pub data_time_unix_ms: ::core::option::Option<u64>,
+    /// The node that has all the data, while the restore waits for those of other members.
+    #[prost(fixed64, optional, tag = "8")]
+    pub fetched_on: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupRecord {
@@ -5943,7 +6306,7 @@ pub mod backup_job {
         /// The copy of a volume.
         #[prost(fixed64, tag = "2")]
         pub copy: u64,
-        /// The backup to restore or read, and the subject in it.
+        /// The backup to restore or read, and the subject in it. A backup reads the volume `source`, if that is set.
         #[prost(string, tag = "3")]
         pub backup: ::prost::alloc::string::String,
         #[prost(string, tag = "4")]
@@ -6268,6 +6631,7 @@ pub enum RestoreCause {
     LostHost = 2,
     LostCluster = 3,
     InPlace = 4,
+    Unattended = 5,
 }
 impl RestoreCause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6281,6 +6645,7 @@ impl RestoreCause {
             Self::LostHost => "RESTORE_CAUSE_LOST_HOST",
             Self::LostCluster => "RESTORE_CAUSE_LOST_CLUSTER",
             Self::InPlace => "RESTORE_CAUSE_IN_PLACE",
+            Self::Unattended => "RESTORE_CAUSE_UNATTENDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6291,6 +6656,7 @@ impl RestoreCause {
             "RESTORE_CAUSE_LOST_HOST" => Some(Self::LostHost),
             "RESTORE_CAUSE_LOST_CLUSTER" => Some(Self::LostCluster),
             "RESTORE_CAUSE_IN_PLACE" => Some(Self::InPlace),
+            "RESTORE_CAUSE_UNATTENDED" => Some(Self::Unattended),
             _ => None,
         }
     }
@@ -7064,7 +7430,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -7186,6 +7552,8 @@ pub mod snapshot_record {
         ExpiringCopy(super::volume::KeptCopy),
         #[prost(message, tag = "74")]
         PulledImage(super::PulledImage),
+        #[prost(message, tag = "75")]
+        KeptZone(super::KeptZone),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -9241,6 +9609,9 @@ pub struct NodeStatus {
     /// The packets of replicas to nodes that also encrypt are encrypted.
     #[prost(bool, tag = "11")]
     pub encrypts: bool,
+    /// DNS records of the cluster lead visitors to the node, or resolvers may still have them. A drain waits for that to end.
+    #[prost(bool, tag = "12")]
+    pub is_in_dns: bool,
 }
 /// Nested message and enum types in `NodeStatus`.
 pub mod node_status {
@@ -10303,6 +10674,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("wharf.v1.Control", "ForecastDrain"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns what the loss of each host would cost now.
+        pub async fn forecast_loss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ForecastLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastLossResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/ForecastLoss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "ForecastLoss"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
         pub async fn get_overview(
             &mut self,
@@ -10828,6 +11224,14 @@ pub mod control_server {
             request: tonic::Request<super::ForecastDrainRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ForecastDrainResponse>,
+            tonic::Status,
+        >;
+        /// Returns what the loss of each host would cost now.
+        async fn forecast_loss(
+            &self,
+            request: tonic::Request<super::ForecastLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastLossResponse>,
             tonic::Status,
         >;
         /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
@@ -12338,6 +12742,51 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/wharf.v1.Control/ForecastLoss" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForecastLossSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ForecastLossRequest>
+                    for ForecastLossSvc<T> {
+                        type Response = super::ForecastLossResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ForecastLossRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::forecast_loss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForecastLossSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/wharf.v1.Control/GetOverview" => {
                     #[allow(non_camel_case_types)]
                     struct GetOverviewSvc<T: Control>(pub Arc<T>);
@@ -13317,6 +13766,8 @@ pub mod directory {
         /// 0 from leaders below feature level 18.
         #[prost(uint64, tag = "6")]
         pub revision: u64,
+        #[prost(enumeration = "super::ReplicaRole", tag = "7")]
+        pub role: i32,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct ListedService {
@@ -13373,6 +13824,12 @@ pub mod directory {
         /// The opposite of `Repairs.avoid`.
         #[prost(bool, tag = "28")]
         pub keeps_outliers: bool,
+        /// Whether connections wait while no replica passes the probe `primary`.
+        #[prost(bool, tag = "29")]
+        pub needs_primary: bool,
+        /// The replica that has claimed to be the primary last.
+        #[prost(fixed32, optional, tag = "30")]
+        pub primary_ipv4: ::core::option::Option<u32>,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {
@@ -14042,6 +14499,37 @@ pub mod proxy_config {
         /// The revisions of the ready replicas, by their IPv4 addresses.
         #[prost(btree_map = "fixed32, uint64", tag = "2")]
         pub backends: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    }
+}
+/// The result of the probe `primary`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReplicaRole {
+    /// The revision has no such probe.
+    Unchecked = 0,
+    Standby = 1,
+    Primary = 2,
+}
+impl ReplicaRole {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unchecked => "REPLICA_ROLE_UNCHECKED",
+            Self::Standby => "REPLICA_ROLE_STANDBY",
+            Self::Primary => "REPLICA_ROLE_PRIMARY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPLICA_ROLE_UNCHECKED" => Some(Self::Unchecked),
+            "REPLICA_ROLE_STANDBY" => Some(Self::Standby),
+            "REPLICA_ROLE_PRIMARY" => Some(Self::Primary),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.
@@ -17600,6 +18088,30 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("wharf.v1.Cluster", "ConfigureProxy"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins or ceases to keep the A and AAAA records of the routes in a DNS zone.
+        pub async fn keep_zone(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeepZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeepZoneResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Cluster/KeepZone",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Cluster", "KeepZone"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the CA that signs the certificates of hosts, and the progress of a rotation.
         pub async fn get_authority(
             &mut self,
@@ -17875,6 +18387,14 @@ pub mod cluster_server {
             request: tonic::Request<super::ConfigureProxyRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConfigureProxyResponse>,
+            tonic::Status,
+        >;
+        /// Begins or ceases to keep the A and AAAA records of the routes in a DNS zone.
+        async fn keep_zone(
+            &self,
+            request: tonic::Request<super::KeepZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeepZoneResponse>,
             tonic::Status,
         >;
         /// Returns the CA that signs the certificates of hosts, and the progress of a rotation.
@@ -18789,6 +19309,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfigureProxySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Cluster/KeepZone" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeepZoneSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::KeepZoneRequest>
+                    for KeepZoneSvc<T> {
+                        type Response = super::KeepZoneResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeepZoneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::keep_zone(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeepZoneSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

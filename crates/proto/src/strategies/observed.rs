@@ -35,6 +35,7 @@ pub(crate) fn observed() -> impl Strategy<Value = Observed> {
             Observed {
                 replica,
                 phase,
+                is_primary: longest_ready.is_some(),
                 ready_since,
                 longest_ready,
                 timeline,
@@ -81,6 +82,7 @@ fn timeline() -> impl Strategy<Value = Timeline> {
         image_ready,
         started,
         ready,
+        promoted: started,
     })
 }
 
@@ -367,6 +369,8 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
             address,
             is_ready,
             has_ipv6,
+            role: [model::ReplicaRole::Unchecked, model::ReplicaRole::Standby, model::ReplicaRole::Primary]
+                [slot.get() as usize % 3],
         },
     );
     let caller = (key(), address()).prop_map(|(service, address)| ListedCaller { service, address });
@@ -427,6 +431,8 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                     is_restricted: dual_stack != prefer_local,
                     admits_peers: dual_stack != serve_unready,
                     keeps_outliers: dual_stack,
+                    needs_primary: prefer_local,
+                    primary: virtual_address.filter(|_| dual_stack),
                     ..routing
                 })
             },

@@ -200,6 +200,42 @@ pub(crate) fn certificate() -> BoxedStrategy<Certificate> {
         .boxed()
 }
 
+fn zone_settings() -> impl Strategy<Value = model::ZoneSettings> {
+    (host(), any::<(u32, u64, Option<u64>, bool, bool)>()).prop_map(
+        |(name, (ttl_seconds, generation, predecessor, is_private, is_paused))| model::ZoneSettings {
+            zone: "a.test".into(),
+            ttl_seconds,
+            is_private,
+            names: [name].into(),
+            adopted: ["www.a.test".parse().unwrap()].into(),
+            generation,
+            owner: model::ClusterId(!generation),
+            predecessor: predecessor.map(model::ClusterId),
+            is_paused,
+        },
+    )
+}
+
+fn zone_status() -> impl Strategy<Value = model::ZoneStatus> {
+    let one_host = (node_id(), name(), vec(any::<std::net::IpAddr>(), 0..3), text()).prop_map(
+        |(node, name, addresses, reason)| model::ZoneHost {
+            node,
+            name,
+            listing: model::HostListing::Leaving,
+            addresses,
+            reason,
+        },
+    );
+    let one_name = (host(), any::<bool>(), text()).prop_map(|(name, is_own, detail)| model::ZoneName {
+        name,
+        state: model::RecordState::Failed,
+        is_own,
+        detail,
+    });
+    (any::<u64>(), vec(one_host, 0..3), vec(one_name, 0..3))
+        .prop_map(|(generation, hosts, names)| model::ZoneStatus { generation, hosts, names })
+}
+
 pub(crate) fn routing_change() -> BoxedStrategy<RoutingChange> {
     let account = (issuer(), text(), text().prop_map(SecretText))
         .prop_map(|(issuer, public, secret)| IssuerAccount { issuer, public, secret });
@@ -208,6 +244,9 @@ pub(crate) fn routing_change() -> BoxedStrategy<RoutingChange> {
         certificate().prop_map(RoutingChange::PutCertificate),
         host().prop_map(RoutingChange::RemoveCertificate),
         account.prop_map(RoutingChange::PutAccount),
+        zone_settings().prop_map(RoutingChange::KeepZone),
+        text().prop_map(RoutingChange::ReleaseZone),
+        zone_status().prop_map(|status| RoutingChange::ReportZone { zone: "a.test".into(), status }),
     ]
     .boxed()
 }

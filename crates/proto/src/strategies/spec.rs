@@ -46,11 +46,16 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 replicas,
                 update,
                 placement,
-                node_loss: NodeLoss { replace_after },
+                node_loss: NodeLoss {
+                    replace_after,
+                    recover_after: (replicas % 4 == 0).then_some(replace_after),
+                },
                 networks: depends_on.iter().take(1).cloned().collect(),
                 image_volumes: if replicas % 7 < 3 { model::ImageVolumes::Keep } else { Default::default() },
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
                 depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                replication: [model::Replication::Off, model::Replication::Partial, model::Replication::Full]
+                    [replicas as usize % 3],
                 repairs: model::Repairs {
                     restart: [
                         model::RestartUnhealthy::Auto,
@@ -58,6 +63,7 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                         model::RestartUnhealthy::Never,
                     ][replicas as usize % 3],
                     avoid: replicas % 2 == 0,
+                    spread: replicas % 5 > 0,
                 },
                 check_timing: check_timing(replicas.into()),
                 depends_on,
@@ -335,7 +341,10 @@ fn capabilities() -> impl Strategy<Value = Capabilities> {
 
 fn health() -> impl Strategy<Value = Health> {
     (option::of(probe()), option::of(probe()), option::of(probe()), any::<bool>()).prop_map(
-        |(startup, readiness, liveness, ignore_image)| Health { startup, readiness, liveness, ignore_image },
+        |(startup, readiness, liveness, ignore_image)| {
+            let primary = liveness.clone().filter(|_| ignore_image);
+            Health { startup, readiness, liveness, primary, ignore_image }
+        },
     )
 }
 

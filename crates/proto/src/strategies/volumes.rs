@@ -56,8 +56,20 @@ pub(super) fn inventory() -> impl Strategy<Value = VolumeInventory> {
         .prop_map(|(copies, history)| VolumeInventory { copies, history: CopyHistory(history) })
 }
 
+fn membership(CopyId(pick): CopyId) -> Option<model::GroupMembership> {
+    use model::{MemberStart, Replication};
+    let start = *[MemberStart::First, MemberStart::Restored, MemberStart::Join].get((pick % 4) as usize)?;
+    let replication = if pick % 3 == 0 { Replication::Partial } else { Replication::Full };
+    Some(model::GroupMembership { group: model::GroupId(pick), start, replication })
+}
+
 pub(crate) fn volume() -> impl Strategy<Value = Volume> {
-    let kept = (copy(), time()).prop_map(|(copy, until)| KeptCopy { copy, until });
+    let kept = (copy(), time()).prop_map(|(copy, until)| KeptCopy {
+        copy,
+        until,
+        membership: membership(copy.id),
+        newer_than: (until.0 % 2 == 0).then_some(until),
+    });
     let size = proptest::option::of(any::<u64>().prop_map(model::Bytes));
     (volume_key(), copy(), generation(), vec(kept, 0..3), size, time(), any::<Option<String>>()).prop_map(
         |(key, current, generation, kept, size, created_at, origin)| Volume {
@@ -65,6 +77,7 @@ pub(crate) fn volume() -> impl Strategy<Value = Volume> {
                 copies: kept.iter().map(|kept| (kept.copy.id, kept.until)).collect(),
                 rewound_at: created_at,
             },
+            membership: membership(current.id),
             generation,
             key,
             current,
@@ -117,6 +130,7 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),
         volume_key().prop_map(|volume| VolumeChange::Retire { volume }),
+        (volume_key(), node_id()).prop_map(|(volume, node)| VolumeChange::Empty { volume, node }),
         vec(copy(), 0..3).prop_map(|copies| VolumeChange::Discard { copies }),
         ids().prop_map(|copies| VolumeChange::Forget { copies }),
     ];

@@ -164,6 +164,7 @@ fn full_container() -> ContainerSpec {
             startup: Some(probe(ProbeAction::Tcp { port: ProbePort::Number(8080) })),
             readiness: Some(probe(http)),
             liveness: Some(probe(ProbeAction::Exec { command: words(&["/bin/true"]) })),
+            primary: None,
             ignore_image: false,
         },
         stop_signal: Some(2),

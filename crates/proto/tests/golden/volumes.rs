@@ -83,7 +83,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
 }
 
 pub(crate) fn state() -> State {
-    let kept = vec![KeptCopy { copy: VolumeCopy { id: CopyId(6), ..COPY }, until: AT }];
+    let kept = vec![KeptCopy::new(VolumeCopy { id: CopyId(6), ..COPY }, AT)];
     let volume = Volume {
         key: volume_key(),
         current: COPY,
@@ -93,6 +93,7 @@ pub(crate) fn state() -> State {
         created_at: AT,
         origin: None,
         data_times: Default::default(),
+        membership: None,
     };
     let switching = TransferPhase::Switching { since: AT };
     let failed = TransferPhase::Failed { reason: "no space".into(), at: AT };

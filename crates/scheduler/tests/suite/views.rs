@@ -139,6 +139,7 @@ impl Cluster {
             phase,
             ready_since: None,
             longest_ready: Some(Millis::ZERO),
+            is_primary: false,
             timeline: Timeline::default(),
             address: None,
             containers,

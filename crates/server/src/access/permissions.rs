@@ -268,6 +268,7 @@ calls! { |asked|
 
     ChangeNodeRequest needs cluster_wide(ManageNodes), logs "change node" about changed_node(asked);
     ForecastDrainRequest needs cluster_wide(Read);
+    ForecastLossRequest needs cluster_wide(Read);
     ListImagesRequest needs cluster_wide(ReadCluster);
     GetVersionRequest needs cluster_wide(ReadCluster);
     GetCallerRequest needs cluster_wide(ReadCluster);
@@ -293,6 +294,7 @@ calls! { |asked|
     GetProxyRequest needs cluster_wide(ReadCluster);
     ConfigureProxyRequest needs cluster_wide(ManageCluster),
         logs "configure proxy" about routes::proxy_settings(asked);
+    KeepZoneRequest needs cluster_wide(ManageCluster), logs "keep DNS zone" about routes::kept_zone(asked);
     GetAuthorityRequest needs cluster_wide(ReadCluster);
     RotateAuthorityRequest needs cluster_wide(ManageCluster), logs "rotate authority" about Vec::new();
     AbandonRotationRequest needs cluster_wide(ManageCluster), logs "abandon rotation" about Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! - `members`: the servers, their votes and the leader.
 //! - `settings`: the settings of the cluster.
-//! - `proxy`: the settings of the proxies.
+//! - `proxy`: the settings of the proxies. `kept_zones`: the DNS records of routes.
 //! - `authority`: the rotation of the CA.
 //! - `tokens`: join tokens and access tokens.
 //! - `registry_logins`: credentials for image registries.
@@ -13,6 +13,7 @@ mod acme_options;
 pub(crate) mod audit;
 mod authority;
 mod backup;
+mod kept_zones;
 pub(crate) mod members;
 mod proxy;
 mod proxy_ports;
@@ -67,6 +68,7 @@ authorized_calls! {
         set_member_part(v1::SetMemberPartRequest) -> v1::SetMemberPartResponse = do_set_member_part;
         change_settings(v1::ChangeSettingsRequest) -> v1::ChangeSettingsResponse = do_change_settings;
         configure_proxy(v1::ConfigureProxyRequest) -> v1::ConfigureProxyResponse = do_configure_proxy;
+        keep_zone(v1::KeepZoneRequest) -> v1::KeepZoneResponse = do_keep_zone;
         create_join_token(v1::CreateJoinTokenRequest) -> v1::CreateJoinTokenResponse = do_create_join_token;
         revoke_join_token(v1::RevokeJoinTokenRequest) -> v1::RevokeJoinTokenResponse = do_revoke_join_token;
         create_access_token(v1::CreateAccessTokenRequest) -> v1::CreateAccessTokenResponse = do_create_access_token;

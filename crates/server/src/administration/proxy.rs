@@ -43,6 +43,7 @@ impl ClusterService {
             settings: Some(v1::ProxySettings { acme, ..(&**settings).into() }),
             addresses_ipv4: nodes.map(|node| node.info.address.to_bits()).collect(),
             local_authority: state.routing().account(&Issuer::Local).map(|account| account.public.clone()),
+            kept_zones: state.routing().kept_zones().map(|zone| (&**zone).into()).collect(),
         })
     }
 
@@ -65,6 +66,13 @@ impl ClusterService {
         let server_ports: Vec<u16> =
             members.filter_map(|member| reserved_ports::of_address(&member.address)).collect();
         check(&settings, &server_ports).map_err(invalid)?;
+        let mut kept = state.routing().kept_zones().map(|zone| &zone.settings.zone);
+        if let Some(zone) = kept.find(|zone| settings.acme.zones.iter().all(|it| it.name != **zone)) {
+            let advice = format!("run `wharf proxy dns release {zone}` first");
+            return Err(Status::failed_precondition(format!(
+                "the cluster keeps the records of {zone}; {advice}"
+            )));
+        }
         if !force {
             acme_options::test_zones(&settings, stored).await.map_err(Status::failed_precondition)?;
         }

@@ -238,6 +238,7 @@ mod tests {
             phase: Phase::Failed,
             ready_since: None,
             longest_ready: Some(Millis::ZERO),
+            is_primary: false,
             timeline: Timeline::default(),
             address: None,
             containers: vec![container],

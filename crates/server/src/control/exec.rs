@@ -134,17 +134,18 @@ impl Control {
         }
     }
 
-    /// The running replica on a connected node that comes first: ready replicas before others, then by slot.
+    /// The running replica on a connected node that comes first: the primary, then ready replicas, then by slot.
     fn select_replica(&self, chosen: &Chosen, view: &View) -> Result<(ReplicaId, NodeId), Status> {
         let running = |replica: &Arc<Replica>| {
             let seen = view
                 .observed
                 .replica(replica.id)
                 .filter(|seen| seen.phase == Phase::Running && !seen.instruction.halts())?;
-            Some((seen.ready_since.is_none(), replica.id, replica.node?))
+            let rank = (std::cmp::Reverse(seen.primary_since()), seen.ready_since.is_none());
+            Some((rank, replica.id, replica.node?))
         };
         let mut running: Vec<_> = chosen.existing(view).into_iter().filter_map(running).collect();
-        running.sort_by_key(|(is_unready, ..)| *is_unready);
+        running.sort_by_key(|(rank, ..)| *rank);
         let reachable = running.iter().find(|(_, _, node)| self.relays.session_of(*node).is_some());
         match (reachable, running.first()) {
             (Some((_, replica, node)), _) => Ok((*replica, *node)),

@@ -11,6 +11,7 @@ mod exec;
 mod facts;
 mod grants;
 mod history;
+mod host_loss;
 mod images;
 mod logs;
 mod measure;
@@ -92,6 +93,7 @@ authorized_calls! {
         measure(v1::MeasureRequest) -> v1::MeasureResponse = do_measure;
         get_history(v1::GetHistoryRequest) -> v1::GetHistoryResponse = do_get_history;
         forecast_drain(v1::ForecastDrainRequest) -> v1::ForecastDrainResponse = do_forecast_drain;
+        forecast_loss(v1::ForecastLossRequest) -> v1::ForecastLossResponse = do_forecast_loss;
         list_routes(v1::ListRoutesRequest) -> v1::ListRoutesResponse = do_list_routes;
         measure_routes(v1::MeasureRoutesRequest) -> v1::MeasureRoutesResponse = do_measure_routes;
     }

@@ -314,6 +314,7 @@ fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
             labels: node.effective_labels(),
             used: usage.map(|usage| v1::Usage { symptoms: None, ..usage.into() }),
             isolated: problems::network_obstacle(view, node),
+            is_in_dns: view.state.routing().is_in_dns(id),
             encrypts: view.state.level() >= FeatureLevel::ENCRYPTION
                 && report.is_some_and(|report| report.tunnel_key.is_some()),
         }

@@ -6,7 +6,7 @@ mod restore;
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, View, VolumeRequest, explain_conflict};
-use model::{CopyId, CopyRole, Name, NodeId, TransferPhase, Volume, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyRole, Name, NodeId, Slot, TransferPhase, Volume, VolumeCopy, VolumeKey};
 use proto::{
     v1::{self, change_volume_request::Change},
     volumes::progress_to_wire,
@@ -81,6 +81,7 @@ impl Control {
         let request = match change {
             Change::Cancel(_) => VolumeRequest::Cancel { volume },
             Change::Adopt(adopt) => VolumeRequest::Adopt { volume, copy: adopt.copy.map(CopyId) },
+            Change::Empty(_) => VolumeRequest::Empty { volume },
             Change::RemoveCopy(id) => VolumeRequest::RemoveCopy { volume, copy: CopyId(id) },
         };
         self.request(Request::Volume(request)).await?;
@@ -139,7 +140,7 @@ impl Control {
                 return Some(Err(format!("volume {key} was removed")));
             };
             if volume.copies().any(|known| known == copy) {
-                return Some(Ok(()));
+                return (!has_earlier_member(view, key)).then_some(Ok(()));
             }
             let transfer = volumes.transfer_of(key).filter(|last| last.copies.get(key) == Some(&copy.id));
             match transfer.map(|transfer| &transfer.phase) {
@@ -198,8 +199,11 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
     });
     let mounting: Vec<String> =
         view.state.mounting_services(&volume.key).map(|one| one.key.name.to_string()).collect();
+    let slot = if view.state.is_mirror(&volume.key) { Slot::FIRST } else { volume.key.slot };
     v1::VolumeStatus {
-        volume: Some((&**volume).into()),
+        volume: Some(
+            (&Volume { membership: view.state.membership(&volume.key), ..Volume::clone(volume) }).into(),
+        ),
         service: view.state.slot_users(&volume.key).next().map(Into::into),
         node_names: named.map(|node| (node.info.id.0, node.info.name.to_string())).collect(),
         transfer: transfer.map(|transfer| (&**transfer).into()),
@@ -216,7 +220,7 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
         backed_up_at_unix_ms: view
             .state
             .backups()
-            .of_volume(&volume.key)
+            .of_volume(&VolumeKey { slot, ..volume.key.clone() })
             .and_then(|it| Some(it.last.as_ref()?.at.0)),
         expires_at_unix_ms: view
             .state
@@ -234,4 +238,14 @@ fn unknown_status(view: &View, unknown: &UnknownCopy) -> v1::UnknownCopy {
         expires_at_unix_ms: view.state.volumes().expiry_of(unknown.copy.id).map(|at| at.0),
         is_newer: reported(view).newer(&unknown.volume) == Some(unknown.copy.id),
     }
+}
+
+/// Whether a member still runs with the data that a restore of its group has replaced. Writes to it would be lost.
+pub(super) fn has_earlier_member(View { state, observed, .. }: &View, key: &VolumeKey) -> bool {
+    let users = state.mounting_services(key).filter(|service| service.spec.has_members());
+    users.flat_map(|service| state.replicas_of(&service.key)).any(|member| {
+        member.node.and_then(|node| state.node(node)).is_some_and(|node| node.down_since.is_none())
+            && state.has_other_copy(member, |key| Some(state.volumes().get(key)?.current.id))
+            && !observed.replica(member.id).is_some_and(|seen| seen.has_ended())
+    })
 }

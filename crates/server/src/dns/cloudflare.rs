@@ -1,12 +1,14 @@
-//! TXT records through version 4 of Cloudflare's API (<https://developers.cloudflare.com/api/>).
+//! Records through version 4 of Cloudflare's API (<https://developers.cloudflare.com/api/>).
 
 use std::time::{Duration, SystemTime};
 
+use dns_planner::records::{self, Data, Edit, mark_name};
 use error_chain::one_line;
 use hyper::{
     Method, Request, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER},
 };
+use model::{DnsZone, HostName};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -25,20 +27,19 @@ struct Api<'a> {
     token: &'a str,
 }
 
+/// The records of one zone.
+pub(super) struct Zone<'a> {
+    api: Api<'a>,
+    path: String,
+}
+
 pub(super) async fn change(
     url: &str,
     record: &Record<'_>,
     change: Change,
     value: &str,
 ) -> Result<(), String> {
-    let http = https::client(registry::Config::default(), record.roots, "the CAs are not in PEM")?;
-    let (api, zone) =
-        (Api { http, url: url.trim_end_matches('/'), token: &record.zone.secret.0 }, &record.zone.name);
-    let zones = api.list("zones", zone).await?;
-    // A domain that moves between accounts is listed in both.
-    let found = zones.iter().max_by_key(|it| it["status"] == "active").and_then(|it| it["id"].as_str());
-    let id = found.ok_or_else(|| format!("Cloudflare lists no zone {zone}; {PERMISSIONS}"))?;
-    let path = format!("zones/{id}/dns_records");
+    let Zone { api, path } = Zone::open(url, record.zone, record.roots).await?;
     let records = api.list(&path, &record.name).await?;
     let has_value = |it: &&Value| it["content"].as_str().is_some_and(|text| text.trim_matches('"') == value);
     match (change, records.iter().find(has_value).and_then(|it| it["id"].as_str())) {
@@ -48,6 +49,67 @@ pub(super) async fn change(
         }
         (Change::Remove, Some(id)) => api.call(Method::DELETE, &format!("{path}/{id}"), "").await.map(drop),
         (Change::Add, Some(_)) | (Change::Remove, None) => Ok(()),
+    }
+}
+
+impl<'a> Zone<'a> {
+    pub(super) async fn open(
+        url: &'a str,
+        zone: &'a DnsZone,
+        roots: Option<&str>,
+    ) -> Result<Zone<'a>, String> {
+        let http = https::client(registry::Config::default(), roots, "the CAs are not in PEM")?;
+        let (api, zone) = (Api { http, url: url.trim_end_matches('/'), token: &zone.secret.0 }, &zone.name);
+        let zones = api.list("zones", zone).await?;
+        // A domain that moves between accounts is listed in both.
+        let found = zones.iter().max_by_key(|it| it["status"] == "active").and_then(|it| it["id"].as_str());
+        let id = found.ok_or_else(|| format!("Cloudflare lists no zone {zone}; {PERMISSIONS}"))?;
+        Ok(Zone { api, path: format!("zones/{id}/dns_records") })
+    }
+
+    /// Returns the A, AAAA and CNAME records of a name, and the TXT records of its mark.
+    pub(super) async fn records(&self, name: &HostName) -> Result<Vec<records::Record>, String> {
+        let mark = mark_name(name);
+        let (own, marks) =
+            tokio::try_join!(self.api.list(&self.path, name.as_str()), self.api.list(&self.path, &mark))?;
+        let read = |it: &Value| {
+            let content = it["content"].as_str()?;
+            let data = match (it["type"].as_str()?, it["name"] == mark) {
+                ("A" | "AAAA", false) => Data::Address(content.parse().ok()?),
+                ("CNAME", false) => Data::Alias(content.trim_end_matches('.').to_ascii_lowercase()),
+                ("TXT", true) => Data::Text(content.trim_matches('"').to_owned()),
+                _ => return None,
+            };
+            let (ttl_seconds, id) = (it["ttl"].as_u64()?.try_into().ok()?, it["id"].as_str()?.to_owned());
+            Some(records::Record { data, ttl_seconds, is_proxied: it["proxied"] == true, id })
+        };
+        Ok(own.iter().chain(&marks).filter_map(read).collect())
+    }
+
+    pub(super) async fn edit(&self, name: &HostName, edits: &[Edit]) -> Result<(), String> {
+        for edit in edits {
+            let (method, path, body) = match edit {
+                Edit::Add(records::Record { data, ttl_seconds, is_proxied, .. }) => {
+                    let (kind, name, content) = match data {
+                        Data::Address(it) => {
+                            (if it.is_ipv4() { "A" } else { "AAAA" }, name.to_string(), it.to_string())
+                        }
+                        Data::Alias(target) => ("CNAME", name.to_string(), target.clone()),
+                        Data::Text(text) => ("TXT", mark_name(name), format!("\"{text}\"")),
+                    };
+                    let new = json!({"type": kind, "name": name, "content": content, "ttl": ttl_seconds, "proxied": is_proxied});
+                    (Method::POST, self.path.clone(), new.to_string())
+                }
+                Edit::SetTtl(it) => (
+                    Method::PATCH,
+                    format!("{}/{}", self.path, it.id),
+                    json!({"ttl": it.ttl_seconds}).to_string(),
+                ),
+                Edit::Remove(it) => (Method::DELETE, format!("{}/{}", self.path, it.id), String::new()),
+            };
+            self.api.call(method, &path, &body).await?;
+        }
+        Ok(())
     }
 }
 

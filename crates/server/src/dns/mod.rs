@@ -1,9 +1,11 @@
 //! The records of DNS challenges (RFC 8555, section 8.4): where they belong, writing them, and waiting for them.
 //!
+//! - `addresses`: the A and AAAA records of routes, through the same providers.
 //! - `lookup`: asks the name servers of a domain, as a CA does.
 //! - `cloudflare`, `rfc2136`: the providers. Both changes are idempotent, and leave the other values of a name alone,
 //!   because a domain and its wildcard share one.
 
+pub(crate) mod addresses;
 mod cloudflare;
 pub(crate) mod lookup;
 mod rfc2136;

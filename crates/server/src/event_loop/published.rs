@@ -186,8 +186,11 @@ impl ServerList {
 
 fn routes_version(view: &View) -> Option<Version> {
     let state = &view.state;
-    let is_used =
-        || state.routed_services().next().is_some() || state.routing().certificates().next().is_some();
+    let is_used = || {
+        state.routed_services().next().is_some()
+            || state.routing().certificates().next().is_some()
+            || state.routing().kept_zones().next().is_some()
+    };
     (view.is_leader && is_used()).then(|| state.version())
 }
 

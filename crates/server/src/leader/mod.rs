@@ -1,7 +1,7 @@
 //! The loops that run while this server leads. [`Leader::run`] lists them, and `supervisor` runs them.
 //!
-//! A loop does only I/O. Its decisions are in the pure crates `data_planner`, `certificates`, `notifications` and
-//! `problems`, or in `manager::upkeep`. Rules for a loop:
+//! A loop does only I/O. Its decisions are in the pure crates `data_planner`, `dns_planner`, `certificates`,
+//! `notifications` and `problems`, or in `manager::upkeep`. Rules for a loop:
 //! - It never returns, and does not watch the leadership.
 //! - It can be cancelled at each `await`, and begins again from the replicated state.
 //! - Its tasks are [`Subtasks`](crate::tasks::Subtasks), so that they end with it.
@@ -13,6 +13,7 @@ mod supervisor;
 mod authority_rotation;
 pub(crate) mod backups;
 mod certificates;
+mod dns_records;
 mod full_disks;
 mod image_copies;
 mod login_upkeep;
@@ -63,6 +64,7 @@ impl Leader {
             .with("authority rotation", authority_rotation::run)
             .with("backups", backups::run)
             .with("certificates", certificates::run)
+            .with("DNS records", dns_records::run)
             .with("full disks", full_disks::run)
             .with("image copies", image_copies::run)
             .with("login upkeep", login_upkeep::run)

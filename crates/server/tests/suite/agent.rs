@@ -311,6 +311,7 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         phase: Phase::Running,
         ready_since: Some(now),
         longest_ready: Some(Millis::ZERO),
+        is_primary: false,
         timeline: Timeline { started: Some(now), ready: Some(now), ..Timeline::default() },
         address: None,
         containers: vec![main],

@@ -263,7 +263,7 @@ impl World {
             (Some(lifecycle), ProbeKind::Startup | ProbeKind::Readiness) if lifecycle.is_ready(calm, now) => {
                 Ok(())
             }
-            (Some(_), ProbeKind::Startup | ProbeKind::Readiness) => Err("refused"),
+            (Some(_), ProbeKind::Startup | ProbeKind::Readiness | ProbeKind::Primary) => Err("refused"),
         };
         let result = result.map_err(ActionError::of_replica);
         if let Err(reason) = &result {

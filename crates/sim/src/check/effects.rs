@@ -112,7 +112,7 @@ effects! {
         Request::Volume(VolumeRequest::Cancel { volume }) => transfer(state, volume).is_none(),
         Request::Volume(VolumeRequest::Restore { volume, copy }) => state.volumes().next_copy(volume) == Some(*copy),
         Request::Volume(VolumeRequest::Remove { volume } | VolumeRequest::Retire { volume }) => state.volumes().get(volume).is_none(),
-        Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume)
+        Request::Volume(VolumeRequest::Adopt { volume, .. } | VolumeRequest::Empty { volume }) => state.volumes().get(volume)
             .is_some_and(|new| before.volumes().get(volume).is_none_or(|old| new.generation > old.generation)),
         // A copy on a removed node is only forgotten.
         Request::Volume(VolumeRequest::RemoveCopy { volume, copy }) => state.volumes().unwanted().any(|it| it.id == *copy)
@@ -150,6 +150,11 @@ effects! {
         Request::Routing(RoutingChange::PutAccount(account)) => is(state.routing().account(&account.issuer), account),
         Request::Routing(RoutingChange::PutCertificate(new)) => is(state.routing().certificate(&new.host), new),
         Request::Routing(RoutingChange::RemoveCertificate(host)) => state.routing().certificate(host).is_none(),
+        Request::Routing(RoutingChange::KeepZone(new)) =>
+            state.routing().kept_zone(&new.zone).is_some_and(|it| it.settings == *new),
+        Request::Routing(RoutingChange::ReleaseZone(zone)) => state.routing().kept_zone(zone).is_none(),
+        Request::Routing(RoutingChange::ReportZone { zone, status }) =>
+            state.routing().kept_zone(zone).is_none_or(|it| it.status == *status),
 
         Request::Trust(TrustChange::Bootstrap { .. }) => state.trust().is_some(),
         Request::Trust(TrustChange::Rotate { trust, .. }) => state.trust().is_some_and(|it| it.bundle == trust.bundle),

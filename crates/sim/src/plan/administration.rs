@@ -189,8 +189,26 @@ fn routing() -> Vec<Request> {
     settings.listeners.https_port = 8_443;
     let certificate =
         Certificate { host: host.clone(), issuer: Issuer::Local, issued: None, order: None, failure: None };
+    let zone = || "test".to_owned();
+    let kept = model::ZoneSettings {
+        zone: zone(),
+        ttl_seconds: 30,
+        is_private: true,
+        names: [host.clone()].into(),
+        adopted: Default::default(),
+        generation: 1,
+        owner: model::ClusterId(1),
+        predecessor: None,
+        is_paused: false,
+    };
     let changes = [
         RoutingChange::Configure(settings),
+        RoutingChange::KeepZone(kept),
+        RoutingChange::ReportZone {
+            zone: zone(),
+            status: model::ZoneStatus { generation: 1, ..Default::default() },
+        },
+        RoutingChange::ReleaseZone(zone()),
         RoutingChange::PutAccount(IssuerAccount {
             issuer: Issuer::Local,
             public: "ca".to_owned(),

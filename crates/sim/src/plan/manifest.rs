@@ -110,7 +110,10 @@ impl ServiceDraft {
         let mut spec = ServiceSpec {
             replicas: random.between(0, 4) as u32,
             update,
-            node_loss: NodeLoss { replace_after: random.pick(&[Millis::ZERO, Millis::ZERO, Millis(20_000)]) },
+            node_loss: NodeLoss {
+                replace_after: random.pick(&[Millis::ZERO, Millis::ZERO, Millis(20_000)]),
+                recover_after: None,
+            },
             // Services only depend on earlier ones, so there are no cycles.
             depends_on: if service > 1 && random.one_in(6) {
                 vec![key(random.between(1, service - 1)).name]
@@ -195,6 +198,7 @@ fn draw_health(gentle: bool, random: &mut Random) -> Health {
         startup: random.one_in(4).then_some(startup),
         readiness: (gentle || !random.one_in(5)).then_some(readiness),
         liveness: (!random.one_in(4)).then_some(liveness),
+        primary: None,
         ignore_image: false,
     }
 }

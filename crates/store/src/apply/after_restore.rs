@@ -27,6 +27,7 @@ impl State {
     pub fn mark_restored(&mut self) {
         // A user may have adopted them, so they become unknown copies.
         self.volumes.expiring.clear();
+        self.pause_zones();
         let after = Arc::make_mut(&mut self.after_restore);
         after.unchecked = self.nodes.keys().copied().collect();
         after.generations = self.services.values().map(|it| (it.key.clone(), it.generation)).collect();

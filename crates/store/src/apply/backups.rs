@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyRole, FeatureLevel, NodeId,
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyId, CopyRole, FeatureLevel, NodeId,
     PendingRestore, RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy,
     VolumeKey,
 };
@@ -61,6 +61,7 @@ impl State {
             }
             BackupChange::Import { part } => changes.merge(self.import(&part, at)?),
         }
+        changes.merge(self.use_fetched(at));
         for key in &waiting {
             // The time of the backup does not count for the progress deadline.
             self.service_mut(key).into_iter().for_each(|service| service.rollout.progressed_at = at);
@@ -81,10 +82,14 @@ impl State {
     }
 
     pub(super) fn request_backups(&mut self, subjects: Vec<BackupSubject>) {
+        let with_members = |subject: BackupSubject| match subject.volume() {
+            Some(key) => self.backed_up_with(key).into_iter().map(BackupSubject::Volume).collect(),
+            None => vec![subject],
+        };
         if self.backups.are_on() {
-            subjects
-                .into_iter()
-                .for_each(|subject| self.backups.record_mut(subject).requested = Some(self.version));
+            for subject in Vec::from_iter(subjects.into_iter().flat_map(with_members)) {
+                self.backups.record_mut(subject).requested = Some(self.version);
+            }
         }
     }
 
@@ -118,7 +123,8 @@ impl State {
         for key in there.map(|volume| volume.key.clone()).collect::<Vec<_>>() {
             changes.merge(self.drop_transfers_of(&key, "its node was lost", at));
             let subject = BackupSubject::Volume(key.clone());
-            if !restores.contains_key(&subject) {
+            // The other members fill an empty volume.
+            if !restores.contains_key(&subject) && self.membership(&key).is_none() {
                 // Users exclude caches, which need no script.
                 let was_included = self.is_backed_up(&key);
                 // Earlier copies on other nodes become unknown ones, which a user can adopt.
@@ -127,6 +133,15 @@ impl State {
                 if was_included && self.level >= FeatureLevel::RECOVERY {
                     self.backups.record_mut(subject).was_lost = true;
                 }
+            }
+        }
+        // An earlier failure in a group must not end its new restores.
+        let of_groups =
+            restores.keys().filter_map(BackupSubject::volume).flat_map(|key| self.restores_of_group(key));
+        for (key, earlier) in Vec::from_iter(of_groups) {
+            let subject = BackupSubject::Volume(key);
+            if !earlier.is_active() && !restores.contains_key(&subject) {
+                self.backups.record_mut(subject).restore = None;
             }
         }
         for (subject, restore) in restores {
@@ -150,23 +165,7 @@ impl State {
             copies.extend(subject.volume().map(|key| (key.clone(), restore.copy_on(node))));
         }
         let Some((reason, wall)) = failure else {
-            let (in_place, beside): (BTreeMap<_, _>, _) =
-                copies.into_iter().partition(|(key, _)| self.backups.restores_in_place(key));
-            let mut changes = self.restore_volumes(beside, node, at)?;
-            for (key, id) in in_place {
-                let given_up = self.volumes.get(&key).map(|volume| volume.current);
-                changes.merge(self.use_restored(&key, VolumeCopy { id, node }, at));
-                changes.merge(self.discard_unused(given_up.as_slice()));
-            }
-            for subject in ids.keys() {
-                let Some(restore) = self.backups.record_mut(subject.clone()).restore.take() else { continue };
-                if let Some((key, time)) = subject.volume().zip(restore.data_time) {
-                    self.set_data_time(key, restore.copy_on(node), time, at);
-                }
-            }
-            // The last backup of a volume has other data now.
-            self.request_backups(ids.into_keys().filter(|subject| subject.volume().is_some()).collect());
-            return Ok(changes);
+            return self.complete_restores(ids.into_keys().collect(), copies, node, at);
         };
         // The cause may be damage, which other backups can share.
         let is_first =
@@ -188,8 +187,61 @@ impl State {
         Ok(self.discard_copies(copies.into_values().map(|id| VolumeCopy { id, node })))
     }
 
-    /// Has nodes delete what they have fetched for a restore that a user has given up.
-    fn discard_fetched(&mut self, subject: &BackupSubject, restore: Option<PendingRestore>) -> Changes {
+    /// Changes to the copies that a node has restored. Those of members wait for [`State::use_fetched`].
+    fn complete_restores(
+        &mut self,
+        subjects: Vec<BackupSubject>,
+        copies: BTreeMap<VolumeKey, CopyId>,
+        node: NodeId,
+        at: Timestamp,
+    ) -> Result<Changes, Rejected> {
+        let mut changes = Changes::default();
+        let filled =
+            BTreeMap::from_iter(copies.iter().map(|(key, id)| (key.clone(), VolumeCopy { id: *id, node })));
+        if filled.keys().any(|key| self.group_of(key).is_some()) {
+            filled.into_values().for_each(|copy| self.let_expire(copy, at));
+            for subject in subjects {
+                self.backups.record_mut(subject).restore.iter_mut().for_each(|it| it.fetched_on = Some(node));
+            }
+            return Ok(changes);
+        }
+        if subjects
+            .iter()
+            .filter_map(|it| self.backups.restore(it))
+            .all(|it| it.cause == RestoreCause::Unattended)
+        {
+            changes = self.use_recovered(&filled, at);
+        } else {
+            let (in_place, beside): (BTreeMap<_, _>, _) =
+                copies.into_iter().partition(|(key, _)| self.backups.restores_in_place(key));
+            changes.merge(self.restore_volumes(beside, node, at)?);
+            for (key, id) in in_place {
+                let given_up = self.volumes.get(&key).map(|volume| volume.current);
+                changes.merge(self.use_restored(&key, VolumeCopy { id, node }, at));
+                changes.merge(self.discard_unused(given_up.as_slice()));
+            }
+        }
+        subjects.into_iter().for_each(|subject| self.close_restore(subject, node, at));
+        Ok(changes)
+    }
+
+    /// Forgets a restore that has succeeded.
+    pub(super) fn close_restore(&mut self, subject: BackupSubject, node: NodeId, at: Timestamp) {
+        let restore = self.backups.record_mut(subject.clone()).restore.take();
+        let Some((key, restore)) = subject.volume().zip(restore) else { return };
+        if let Some(time) = restore.data_time {
+            self.set_data_time(key, restore.copy_on(node), time, at);
+        }
+        // The last backup of the volume has other data now.
+        self.request_backups(vec![subject]);
+    }
+
+    /// Has nodes delete what they have fetched for a restore that is given up.
+    pub(super) fn discard_fetched(
+        &mut self,
+        subject: &BackupSubject,
+        restore: Option<PendingRestore>,
+    ) -> Changes {
         let Some(restore) =
             restore.filter(|_| subject.volume().is_some() && self.level >= FeatureLevel::RECOVERY)
         else {

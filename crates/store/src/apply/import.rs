@@ -50,6 +50,7 @@ impl State {
                 pushed_images,
                 &oidc.rules,
                 &routing.settings,
+                Vec::from_iter(routing.kept_zones().map(|it| &it.settings)),
                 (
                     Vec::from_iter(state.nodes.keys()),
                     &state.trust,
@@ -201,6 +202,7 @@ impl State {
         self.oidc.issuers.extend(part.oidc.issuers.clone());
         self.receivers.extend(part.receivers.clone());
         self.routing = part.routing.clone();
+        self.pause_zones();
         self.backups = part.backups.clone();
         if let Some(destination) = &mut self.backups.destination
             && self.level >= model::FeatureLevel::RECOVERY

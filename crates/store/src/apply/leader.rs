@@ -79,6 +79,7 @@ impl State {
                 continue;
             }
             let Some(volumes) = self.bind_volumes(&replica, node, at) else { continue };
+            changes.merge(self.enrol_volumes(&replica.service, at));
             // The attempts of one large run would displace all other events.
             if let Some(run) = replica.run {
                 self.place_attempt(&replica, run, node);

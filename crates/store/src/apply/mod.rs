@@ -1,15 +1,18 @@
 //! Execution of commands: those of users ([`user`]), those of the leader ([`leader`]), changes of nodes by either
 //! ([`node`]), changes of the CA and of tokens ([`trust`]), of configs and secrets ([`value_sets`]), of volumes
-//! ([`volumes`], [`transfers`]), of namespaces ([`namespaces`], [`namespace_contents`]), of runs ([`runs`]), of stages
+//! ([`volumes`], [`transfers`], [`members`], [`recoveries`]), of namespaces ([`namespaces`], [`namespace_contents`]), of runs ([`runs`]), of stages
 //! ([`stages`]), of proxies and certificates ([`routing`]), and of backups ([`backups`], [`import`], [`after_restore`]).
 
 mod after_restore;
 mod backups;
 mod import;
+mod kept_zones;
 mod leader;
+mod members;
 mod namespace_contents;
 mod namespaces;
 mod node;
+mod recoveries;
 mod routing;
 mod runs;
 mod stages;
@@ -194,9 +197,13 @@ impl State {
     fn execute(&mut self, command: Command) -> Result<(Outcome, Changes), Rejected> {
         match command {
             Command::Apply(apply) => {
-                let key = apply.service.clone();
+                let (key, at, has_members) = (apply.service.clone(), apply.at, apply.spec.has_members());
                 let before = self.service(&key).map(|service| service.revision);
-                self.apply_service(apply).inspect(|(outcome, _)| {
+                let mut applied = self.apply_service(apply);
+                if has_members && let Ok((_, changes)) = &mut applied {
+                    changes.merge(self.enrol_volumes(&key, at));
+                }
+                applied.inspect(|(outcome, _)| {
                     if !matches!(outcome, Outcome::Unchanged { .. }) {
                         self.await_backups(&key, before)
                     }

@@ -35,10 +35,12 @@ impl State {
         next.version = self.version;
         let has_returned = node.down_since.is_some() && next.down_since.is_none();
         self.nodes.insert(id, Arc::new(next));
+        let mut changes = self.changes_on_node(id);
         if has_returned {
             self.keep_copies_on(id, at);
+            changes.merge(self.cancel_unattended(id));
         }
-        Ok((Outcome::Done, self.changes_on_node(id)))
+        Ok((Outcome::Done, changes))
     }
 
     /// Returns the node and all services with replicas on it as changed.

@@ -29,6 +29,18 @@ impl State {
                 self.routing.accounts.insert(account.issuer.clone(), Arc::new(account));
                 BTreeSet::new()
             }
+            RoutingChange::KeepZone(settings) => {
+                self.keep_zone(settings, at);
+                BTreeSet::new()
+            }
+            RoutingChange::ReleaseZone(zone) => {
+                self.release_zone(&zone, at);
+                BTreeSet::new()
+            }
+            RoutingChange::ReportZone { zone, status } => {
+                self.report_zone(&zone, status, at);
+                BTreeSet::new()
+            }
         };
         (Outcome::Done, Changes { services, ..Changes::default() })
     }

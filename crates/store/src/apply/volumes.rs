@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    BackupSubject, CopyId, CopyKind, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica,
+    BackupSubject, CopyId, CopyKind, FeatureLevel, IdSource, KeptCopy, MemberStart, Name, NodeId, Replica,
     ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy,
     VolumeGeneration, VolumeKey,
 };
@@ -22,6 +22,9 @@ impl State {
             VolumeChange::Switch(key) => self.set_phase(&key, TransferPhase::Switching { since: at }),
             VolumeChange::Finish(key) => self.finish_transfer(&key, at),
             VolumeChange::Fail { transfer, reason } => self.fail_transfer(&transfer, reason, at),
+            VolumeChange::Restore { volume, copy } if self.group_of(&volume).is_some() => {
+                self.restart_group(&[(volume, copy)].into(), None, at)
+            }
             VolumeChange::Restore { volume, copy } => {
                 self.restore_volumes([(volume, copy.id)].into(), copy.node, at)?
             }
@@ -34,11 +37,10 @@ impl State {
                 self.drop_volume(&volume, at)
             }
             VolumeChange::Retire { volume } => {
-                self.let_expire(self.unused_copy(&volume)?, at);
-                let earlier = self.volumes.all.get(&volume).into_iter().flat_map(|known| &known.kept);
-                self.volumes.expiring.extend(earlier.map(|kept| (kept.copy.id, *kept)));
-                self.drop_volume(&volume, at)
+                self.unused_copy(&volume)?;
+                self.retire_volume(&volume, at)
             }
+            VolumeChange::Empty { volume, node } => self.empty_member(&volume, node, at),
             VolumeChange::ShiftTime { from } => {
                 self.shift_deadlines(from, at);
                 Changes::default()
@@ -139,6 +141,7 @@ impl State {
                 size: None,
                 origin: None,
                 data_times: Default::default(),
+                membership: None,
                 created_at: at,
             };
             self.volumes.all.insert(key.clone(), Arc::new(volume));
@@ -213,7 +216,11 @@ impl State {
         let mut changes = self.drop_transfers_of(&key, "another copy was adopted", at);
         let deleted_at = self.volumes.unused_since(copy.id);
         self.forget_unwanted(&[copy.id]);
-        self.set_current(key.clone(), copy, at);
+        let was_recovered = self.volumes.kept(&key, copy.id).is_some_and(|kept| kept.newer_than.is_some());
+        changes.merge(self.change_to_adopted(&key, copy, at));
+        if was_recovered {
+            changes.merge(self.undo_recovery(&key, copy, at));
+        }
         if let Some(deleted_at) = deleted_at {
             self.set_data_time(&key, copy.id, deleted_at, at);
         }
@@ -221,16 +228,29 @@ impl State {
             volume.generation = volume.generation.max(VolumeGeneration(above.0.saturating_add(1)));
         }
         changes.nodes.extend(self.nodes_of(&key));
-        let users: Vec<ServiceKey> =
-            self.volume_users(&key.namespace, &key.name).map(|user| user.key.clone()).collect();
-        for service in users {
-            let node = self.node_name(copy.node);
-            let change = format!("volume {}.{}: adopted copy {} on node {node}", key.name, key.slot, copy.id);
-            self.record_service_event(at, &service, EventKind::Applied { change, slot: None });
-            self.touch_service(&service);
-            changes.services.insert(service);
-        }
+        let node = self.node_name(copy.node);
+        let change = format!("volume {}.{}: adopted copy {} on node {node}", key.name, key.slot, copy.id);
+        changes.merge(self.tell_users(&key, &change, at));
         changes
+    }
+
+    /// Makes a copy the current one, with the membership that it had. One from another group restarts all members.
+    fn change_to_adopted(&mut self, key: &VolumeKey, copy: VolumeCopy, at: Timestamp) -> Changes {
+        let membership =
+            match (self.group_of(key), self.volumes.kept(key, copy.id).map(|kept| kept.membership)) {
+                (Some(present), Some(earlier)) if earlier.is_none_or(|it| it.group != present.group) => {
+                    return self.restart_group(&[(key.clone(), copy)].into(), earlier, at);
+                }
+                (_, Some(earlier)) => earlier,
+                // An unknown copy can be one that the other members have not filled yet.
+                (Some(present), None) if self.volumes.get(key).is_none_or(|it| it.current.id != copy.id) => {
+                    Some(present.with_start(MemberStart::Join))
+                }
+                (present, None) => present,
+            };
+        self.set_current(key.clone(), copy, at);
+        self.set_membership(key, membership);
+        Changes::default()
     }
 
     /// Returns the current copy of a volume that no service uses.
@@ -244,13 +264,24 @@ impl State {
 
     /// Keeps a copy for a while that belongs to no volume.
     pub(super) fn let_expire(&mut self, copy: VolumeCopy, at: Timestamp) {
-        self.volumes.expiring.insert(copy.id, KeptCopy { copy, until: at + Volume::KEPT_FOR });
+        self.volumes.expiring.insert(copy.id, KeptCopy::new(copy, at + Volume::KEPT_FOR));
+    }
+
+    /// Removes a volume, and keeps its copies for a while.
+    pub(super) fn retire_volume(&mut self, key: &VolumeKey, at: Timestamp) -> Changes {
+        let Some(mut volume) = self.volumes.get(key).map(|volume| Volume::clone(volume)) else {
+            return Changes::default();
+        };
+        volume.keep(volume.current, at);
+        self.volumes.expiring.extend(volume.kept.iter().map(|kept| (kept.copy.id, *kept)));
+        self.drop_volume(key, at)
     }
 
     /// Removes a volume without users, and has nodes delete its copies.
     pub(super) fn drop_volume(&mut self, key: &VolumeKey, at: Timestamp) -> Changes {
         let Some(volume) = self.volumes.get(key).cloned() else { return Changes::default() };
         let mut changes = self.drop_transfers_of(key, "the volume was deleted", at);
+        self.demote_slot(key);
         self.volumes.all.remove(key);
         self.update_written(key);
         self.backups.records.remove(&BackupSubject::Volume(key.clone()));

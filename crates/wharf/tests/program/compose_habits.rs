@@ -50,6 +50,7 @@ fn volume(volume: &str, created_at: u64) -> v1::VolumeStatus {
         created_at: model::Timestamp(created_at),
         origin: None,
         data_times: Default::default(),
+        membership: None,
     };
     v1::VolumeStatus { volume: Some((&volume).into()), ..Default::default() }
 }

@@ -382,6 +382,10 @@ impl v1::control_server::Control for Control {
         Err(Status::unimplemented(""))
     }
 
+    async fn forecast_loss(&self, _: Request<v1::ForecastLossRequest>) -> Answer<v1::ForecastLossResponse> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn forecast_drain(
         &self,
         _: Request<v1::ForecastDrainRequest>,

@@ -58,6 +58,8 @@ struct Entry {
     listed_revision: Option<u64>,
     #[prost(message, optional, tag = "13")]
     carried_out: Option<v1::Instruction>,
+    #[prost(bool, tag = "14")]
+    is_primary: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -119,6 +121,7 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
         ready_since_ms: ms(record.ready_since),
         ending_since_ms: ms(record.ending_since),
         dropped: record.dropped,
+        is_primary: record.is_primary,
         failure: record.failure.clone(),
         carried_out: Some(&record.carried_out).filter(|done| done.number > 0).map(Into::into),
         containers: record.containers.iter().map(Into::into).collect(),
@@ -151,6 +154,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
         longest_ready: entry.longest_ready_ms.map(Millis),
         ending_since: entry.ending_since_ms.map(Timestamp),
         dropped: entry.dropped,
+        is_primary: entry.is_primary,
         failure: entry.failure,
         carried_out: proto::field::optional(entry.carried_out, "carried_out")?.unwrap_or_default(),
         containers,
@@ -233,6 +237,7 @@ pub(super) mod tests {
             initializes: false,
         };
         let mut record = Record::new(assignment, Timestamp(5));
+        (record.is_primary, record.timeline.promoted) = (true, Some(Timestamp(8)));
         record.listed_revision = RevisionNumber(1);
         record.phase = Phase::Running;
         record.address = Some([10, 0, 0, 7].into());

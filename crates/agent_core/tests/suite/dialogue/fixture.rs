@@ -139,14 +139,17 @@ fn template(options: &[&str]) -> ReplicaTemplate {
 }
 
 /// Parses the options `split=PERCENT`, `local`, `holds`, `admits-peers`, `serve-unready` and `represents` of a service
-/// that publishes port 8080.
+/// that publishes port 8080. With `checked` it needs a primary, and `latest=NODE` has claimed that role last.
 pub(super) fn listed(options: &[&str]) -> ListedService {
     let percent = options.iter().find_map(|option| option.strip_prefix("split=")?.parse().ok());
+    let latest = options.iter().find_map(|option| option.strip_prefix("latest=")?.parse().ok());
     ListedService {
         ports: template(&["publish=8080"]).ports,
         split: percent.map(|percent| Split { new: RevisionNumber(2), old: RevisionNumber(1), percent }),
         prefer_local: options.contains(&"local"),
         holds: options.contains(&"holds"),
+        needs_primary: options.contains(&"checked"),
+        primary: latest.map(|node| [10, 0, node, 2].into()),
         calls_from_virtual_address: options.contains(&"represents"),
         admits_peers: options.contains(&"admits-peers"),
         serve_unready: options.contains(&"serve-unready"),
@@ -198,6 +201,9 @@ fn container(container_name: &str, options: &[&str]) -> ContainerSpec {
             }
             "liveness" => {
                 health.liveness = Some(probe(value, ProbeAction::Tcp { port: ProbePort::Number(80) }))
+            }
+            "primary" => {
+                health.primary = Some(probe(value, ProbeAction::Tcp { port: ProbePort::Number(81) }))
             }
             "storage" => ephemeral_storage = Some(Bytes(value.parse::<u64>().unwrap() << 20)),
             "health" if value == "none" => health.ignore_image = true,

@@ -15,7 +15,7 @@ use agent_core::{
 use model::{
     Assignment, Bytes, ContainerState, Desired, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, Exit,
     ExitCause, ListedReplica, ListedService, ListedServices, Millis, NodeId, Observed, ObservedIpv6,
-    Protocol, ReplicaId, RevisionNumber, ServiceKey, SessionAffinity, Slot, Timestamp,
+    Protocol, ReplicaId, ReplicaRole, RevisionNumber, ServiceKey, SessionAffinity, Slot, Timestamp,
 };
 
 use fixture::Templates;
@@ -114,7 +114,7 @@ impl Dialogue {
             }
             // probed ID KIND ok|[not-now] REASON...
             "probed" => {
-                let kind = [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness];
+                let kind = ProbeKind::ALL;
                 let kind = kind.into_iter().find(|kind| kind.as_str() == rest[1]).unwrap();
                 self.send(Event::Probed { id: container(rest[0]), kind, result: ok_or_error(&rest[2..]) })
             }
@@ -309,6 +309,9 @@ impl Dialogue {
                     }
                     for (key, service) in services.iter().filter(|(_, service)| service.listed.prefer_local) {
                         lines.push(format!("  {} leads to {:?}", key.name, service.backends(|_| true)));
+                        if !service.demoted.is_empty() {
+                            lines.push(format!("  it has demoted {:?}", service.demoted));
+                        }
                         if service.listed.split.is_some() {
                             lines.push(format!("  its proxy has {:?}", service.proxied().keys()));
                         }
@@ -334,6 +337,9 @@ fn report(observed: &Observed) -> String {
     let mut line = format!("report {} {}", observed.replica, observed.phase.as_str());
     if observed.instruction.number > 0 {
         line += &format!(" [{} {}]", observed.instruction.number, observed.instruction.operation);
+    }
+    if let Some(since) = observed.primary_since() {
+        line += &format!(" primary since {}", since.0);
     }
     if let Some(since) = observed.ready_since {
         line += &format!(" ready since {}", since.0);
@@ -383,8 +389,15 @@ fn container(text: &str) -> ContainerId {
 }
 
 /// Parses a node such as `7=8080`, `7=8080+ipv6` or `7=8080/web@2`. After a final `?`, its replica is not ready.
+/// A further `*` makes it a primary, and `~` a standby.
 fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
-    let (text, is_ready) = text.strip_suffix('?').map_or((text, true), |text| (text, false));
+    let (text, role) = match (text.strip_suffix('*'), text.strip_suffix('~')) {
+        (Some(text), _) => (text, ReplicaRole::Primary),
+        (None, Some(text)) => (text, ReplicaRole::Standby),
+        (None, None) => (text, ReplicaRole::Unchecked),
+    };
+    let (text, is_ready) =
+        text.strip_suffix('?').map_or((text, role != ReplicaRole::Standby), |text| (text, false));
     let (text, revision) = text.split_once('@').unwrap_or((text, "1"));
     let (id, port) = text.split_once('=').unwrap();
     let (port, service) = port.split_once('/').map_or((port, None), |(port, service)| (port, Some(service)));
@@ -399,6 +412,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         slot: Slot::new(1).unwrap(),
         address: *backend.ip(),
         is_ready,
+        role,
         has_ipv6: accepts_ipv6,
         revision: RevisionNumber(number(revision)),
     };

@@ -522,7 +522,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         Some(Probe { action, interval: Millis(500), timeout: Millis(100), successes: 1, failures })
     };
     if kind == 1 {
-        main.health = Health { startup: http(3), readiness: http(1), liveness: http(2), ignore_image: false };
+        main.health = Health { startup: http(3), readiness: http(1), liveness: http(2), ..Health::default() };
     }
     let publish = [Some(8080), Some(8081), None, None][kind];
     let port = |publish| Port { publish: Some(publish), ..Port::new(name("http"), 80) };

@@ -9,8 +9,8 @@ use std::{collections::BTreeSet, path::PathBuf};
 use client::{Client, deploy::ServiceChange, text::one_line, value_sets};
 use compose::{LocalSource, Translation, is_folder_volume};
 use model::{
-    Creation, ImageVolumes, Mount, MountedValues, Name, Service, ServiceDeclaration, ServiceSpec,
-    ValueSetKey, image_volumes::is_expendable, volume_names::is_anonymous,
+    Creation, ImageVolumes, Mount, MountedValues, Name, Replication, Service, ServiceDeclaration,
+    ServiceSpec, ValueSetKey, image_volumes::is_expendable, volume_names::is_anonymous,
 };
 
 use super::{
@@ -151,9 +151,11 @@ impl Change<'_> {
         let may_be_of_image =
             [spec, &self.before.spec].iter().all(|it| it.image_volumes == ImageVolumes::Keep)
                 && spec.template.sidecars.len() >= self.before.spec.template.sidecars.len();
+        // The server checks that the first of several full members has the data.
+        let becomes_single = self.before.spec.replication == Replication::Full && spec.replicas <= 1;
         match (old, new) {
             (Mount::Volume { shared: false, .. }, Some(Mount::Volume { shared: true, .. }))
-                if self.before.spec.replicas > 1 =>
+                if self.before.spec.replicas > 1 && !becomes_single =>
             {
                 findings.losses.push(told("that of its first replica in all of them"));
             }

@@ -82,13 +82,13 @@ pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> 
 pub(super) async fn list(
     client: &mut Client,
     namespace: Option<&Name>,
-    only: Option<String>,
+    only: &[String],
     options: &ListOptions,
 ) -> Result<(), Failure> {
     let request = v1::GetBackupsRequest { namespace: namespace.map(Name::to_string), lists: true };
     let answer = client.get_backups(request).await?.into_inner();
     let is_meant =
-        |backup: &v1::StoredBackup| only.as_ref().is_none_or(|only| backup.subjects.contains_key(only));
+        |backup: &v1::StoredBackup| only.is_empty() || only.iter().any(|it| backup.subjects.contains_key(it));
     let all = Vec::from_iter(answer.backups.into_iter().filter(is_meant));
     let foreign = Vec::from_iter(
         answer.foreign_backups.into_iter().filter(is_meant).map(|backup| format!("{:.8}", backup.id)),

@@ -103,6 +103,15 @@ impl Cluster {
     pub async fn wait(
         &self,
         steady: Duration,
+        fault: impl AsyncFnMut(&Members) -> Result<Option<String>, Failure>,
+    ) -> Result<(), Failure> {
+        self.wait_up_to(TIMEOUT, steady, fault).await
+    }
+
+    pub async fn wait_up_to(
+        &self,
+        timeout: Duration,
+        steady: Duration,
         mut fault: impl AsyncFnMut(&Members) -> Result<Option<String>, Failure>,
     ) -> Result<(), Failure> {
         let (begun, mut good_since) = (Instant::now(), None);
@@ -111,7 +120,7 @@ impl Cluster {
             match found.await.unwrap_or_else(|failure| Some(as_cause(&failure))) {
                 None if good_since.get_or_insert_with(Instant::now).elapsed() >= steady => return Ok(()),
                 None => {}
-                Some(fault) if begun.elapsed() > TIMEOUT => {
+                Some(fault) if begun.elapsed() > timeout => {
                     let help =
                         "see `wharf status`, and `journalctl -u wharf-server -u wharf-agent` on the host";
                     return Err(Failure::new(fault).help(help));

@@ -1,4 +1,4 @@
-//! `wharf volume adopt` and `wharf volume rm`.
+//! `wharf volume adopt`, `wharf volume empty` and `wharf volume rm`.
 
 use client::{
     Client,
@@ -42,6 +42,14 @@ pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<Cop
             other.volume.key, shown.node
         ));
     }
+    Ok(())
+}
+
+pub(super) async fn empty(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    client::levels::require_level(client, model::FeatureLevel::FAILOVER, "`wharf volume empty`").await?;
+    change(client, key, Change::Empty(Default::default())).await?;
+    let node = super::get(client, key).await?.node;
+    say(format_args!("volume {key} begins empty on node {node}; its earlier data is kept for a day"));
     Ok(())
 }
 

@@ -95,9 +95,16 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
         rows.extend(shown.conflict.clone().map(|conflict| ("Problem", conflict)));
         for kept in shown.reachable_kept() {
             let (directory, node) = (key.directory(kept.copy.id), shown.node_name(kept.copy.node));
+            let fate = match kept.newer_than {
+                Some(backup) => format!("kept for its writes after {}", clock.time(backup)),
+                None => format!("removed after {}", clock.time(kept.until)),
+            };
             rows.push((
                 "Earlier copy",
-                format!("{directory} on {node}, removed after {}; `wharf volume adopt {key} --copy {}` returns to it", clock.time(kept.until), kept.copy.id),
+                format!(
+                    "{directory} on {node}, {fate}; `wharf volume adopt {key} --copy {}` returns to it",
+                    kept.copy.id
+                ),
             ));
         }
     }

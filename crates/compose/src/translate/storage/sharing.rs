@@ -47,7 +47,9 @@ fn is_shared(context: &Context<'_>, name: &Name, volume: &Volume<'_>, users: &[U
         return stated;
     }
     let [(Some(workload), field)] = users else { return users.len() > 1 };
-    let is_shared = workload.has_several_replicas() && !matches!(volume, Volume::Anonymous { .. });
+    let is_shared = workload.has_several_replicas()
+        && !workload.has_members()
+        && !matches!(volume, Volume::Anonymous { .. });
     if is_shared && workload.needs_several_nodes() {
         field.warn(
             format!("each replica of `{}` has its own volume `{name}`", workload.name),

@@ -87,11 +87,7 @@ fn container(kind: &str, container: &ContainerSpec) -> [Markup; 4] {
         resources.memory.map(|memory| format!("memory {memory}")),
     ];
     let limits: Vec<String> = limits.into_iter().flatten().collect();
-    let probes =
-        [("startup", &health.startup), ("readiness", &health.readiness), ("liveness", &health.liveness)];
-    let probes = probes
-        .into_iter()
-        .filter_map(|(name, probe)| Some(format!("{name}: {}", display::probe(probe.as_ref()?))));
+    let probes = health.probes().map(|(name, probe)| format!("{name}: {}", display::probe(probe)));
     let probes: Vec<String> = probes.collect();
     [
         html! { strong { (container.name) } @if !kind.is_empty() { small { (kind) } } },

@@ -63,6 +63,7 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
         },
         html! {
             (widgets::badge(tone, word))
+            @if view.is_primary() { " " (widgets::badge(Tone::Good, "primary")) }
             @if let Some(note) = note { small { (widgets::message(&note)) } }
             @if containers.len() > 1 {
                 @for one in containers { small { (one.name) ": " (display::container_state(&one.state)) } }

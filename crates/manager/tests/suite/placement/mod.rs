@@ -3,11 +3,13 @@
 mod forecast;
 mod global;
 mod histories;
+mod host_loss;
 mod platforms;
 mod rebalance;
 mod restricted;
 mod rules;
 mod shared_volumes;
+mod spreading;
 
 use manager::View;
 use model::{Desired, FeatureLevel};

@@ -3,7 +3,7 @@
 use super::{Test, assert_contains};
 
 /// Returns a cluster of three nodes in which n1 has all replicas.
-fn crowded(services: &str) -> Test {
+pub(super) fn crowded(services: &str) -> Test {
     let mut test = Test::new(1);
     test.run(&format!("apply # {services}"));
     (2..=3).for_each(|node| test.join(node));
@@ -47,7 +47,7 @@ fn abandons_a_move_and_keeps_the_replica_if_the_target_fails() {
         "advance 600s",
     ];
     for fault in faults {
-        let mut test = crowded("web replicas=2");
+        let mut test = crowded("web replicas=2 respread=false");
         let output = test.send(&format!("rebalance #; {fault}; obey"));
         assert!(!output.contains("stop web.2@1 "), "{output}");
         assert_eq!(test.placed("web"), "1@1:n1 2@1:n1", "{fault}");
@@ -73,7 +73,7 @@ fn moves_volumes_only_on_request() {
 
 #[test]
 fn rebalances_by_itself_once_the_nodes_are_stable_and_then_rests() {
-    let mut test = crowded("web replicas=3 rebalance=true + other replicas=2");
+    let mut test = crowded("web replicas=3 rebalance=true + other replicas=2 respread=false");
     test.run("advance 20s; label # n3 a=b; advance 20s");
     assert_eq!(test.placed("web"), "1@1:n1 2@1:n1 3@1:n1");
     test.run("advance 10s; advance 60s");

@@ -73,6 +73,7 @@ pub(super) fn with_mode(mut spec: ServiceSpec, mut mode: Mode) -> ServiceSpec {
             spec.serve_unready = false;
             spec.check_timing.clear();
             spec.repairs = Default::default();
+            spec.replication = Default::default();
             spec.container_files = Default::default();
             let template = &mut spec.template;
             template.pre_deploy.clear();
@@ -83,6 +84,15 @@ pub(super) fn with_mode(mut spec: ServiceSpec, mut mode: Mode) -> ServiceSpec {
                 job.overlap = Overlap::Forbid;
             }
         }
+    }
+    let is_replicated = mode == Mode::Replicated;
+    let are_apart = is_replicated && (spec.replicas <= 1 || spec.placement.one_per.is_some());
+    if spec.template.shared_volumes().next().is_some() || !are_apart && !spec.template.volumes().is_empty() {
+        spec.replication = Replication::Off;
+    }
+    let is_fenced = is_replicated && spec.template.on_partition == OnPartition::Stop;
+    if !spec.has_members() && !is_fenced {
+        spec.node_loss.recover_after = None;
     }
     ServiceSpec { mode, ..spec }
 }

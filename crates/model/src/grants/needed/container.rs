@@ -23,7 +23,7 @@ impl Needs {
             user,
             env: _, // Configs and secrets are those of the own namespace.
             resources,
-            health: Health { startup, readiness, liveness, ignore_image: _ },
+            health: Health { startup, readiness, liveness, primary, ignore_image: _ },
             stop_signal: _,
             mounts,
             read_only_rootfs: _,
@@ -44,7 +44,7 @@ impl Needs {
         } = container;
         let Resources { cpu: _, memory: _, pids: _, ephemeral_storage: _, reserve } = resources;
         let Reservation { cpu: _, memory: _ } = reserve;
-        for probe in [startup, readiness, liveness].into_iter().flatten() {
+        for probe in [startup, readiness, liveness, primary].into_iter().flatten() {
             let Probe { action, interval: _, timeout: _, successes: _, failures: _ } = probe;
             // Probes reach nothing but the replica.
             let (ProbeAction::Http { port: _, path: _ }

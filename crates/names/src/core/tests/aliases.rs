@@ -67,6 +67,13 @@ fn a_replica_that_is_alone_finds_itself_by_the_name_of_its_service() {
 }
 
 #[test]
+fn a_member_does_not_take_the_place_of_a_missing_primary() {
+    let records = ServiceRecords { needs_primary: true, ..service(Some([10, 8, 0, 1]), &[], &[]) };
+    let callers = [(SHOP, caller(key("shop", "db"), Some(1)))];
+    check_in(&Zone::new([(key("shop", "db"), records)].into(), callers.into()), SHOP, &[("db", "10.8.0.1")]);
+}
+
+#[test]
 fn reverse_lookup_of_a_virtual_address_returns_its_alias_only_within_the_namespace() {
     let alias = "shop-app-1.shop_default";
     let records = ServiceRecords {

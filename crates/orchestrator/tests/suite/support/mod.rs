@@ -220,6 +220,7 @@ pub(crate) fn unseen(replica: ReplicaId) -> Observed {
         phase: Phase::Assigned,
         ready_since: None,
         longest_ready: Some(Millis::ZERO),
+        is_primary: false,
         timeline: Timeline::default(),
         address: None,
         containers: vec![main],

@@ -1,6 +1,6 @@
 //! The permissions for calls about routes and their traffic.
 
-use proto::v1;
+use proto::v1::{self, keep_zone_request::Change};
 use tonic::Status;
 use trust::permissions::Permission::*;
 
@@ -36,6 +36,24 @@ pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
     force.then(|| "forced".to_owned()).into_iter().chain(set).collect()
 }
 
+/// Describes a change of a kept zone for the audit log.
+pub(super) fn kept_zone(asked: &v1::KeepZoneRequest) -> Vec<String> {
+    let text = match &asked.change {
+        Some(Change::Keep(it)) => {
+            format!(
+                "{}, TTL {}, names [{}], adopts [{}]",
+                it.zone,
+                it.ttl_seconds,
+                it.names.join(","),
+                it.adopted.join(",")
+            )
+        }
+        Some(Change::Release(zone)) => format!("releases {zone}"),
+        None => String::new(),
+    };
+    user_text(&text).into_iter().collect()
+}
+
 calls! { |asked|
     ListRoutesRequest needs to_list(&asked.namespaces);
     MeasureRoutesRequest needs to_list(&asked.namespaces);
@@ -58,4 +76,5 @@ results! { |answer|
     InstructResponse;
     SetMaintenanceResponse;
     ConfigureProxyResponse;
+    KeepZoneResponse;
 }

@@ -36,6 +36,7 @@ calls! { |asked|
                 Some(Change::Adopt(adopt)) => {
                     format!("adopt copy{}", adopt.copy.as_ref().map(copy).unwrap_or_default())
                 }
+                Some(Change::Empty(_)) => "empty".to_owned(),
                 Some(Change::RemoveCopy(id)) => format!("remove copy{}", copy(id)),
                 None => return named(&asked.volume),
             };

@@ -99,6 +99,7 @@ impl Control {
             let backup = volume_backup(view, choice(&all, wanted), &source)?;
             recovery.0.insert(target, (source, Some(backup)));
         }
+        recovery.add_members(&view.state, &all);
         if let Some(key) = recovery.overlapping(&view.state).next() {
             return Err(Status::failed_precondition(format!(
                 "services mount a path that overlaps with {key}, and would no longer see its files; fetch them with \
@@ -137,6 +138,17 @@ impl Control {
             (recovery.restores(&view.state, RestoreCause::LostHost, None, ids), Some(node.info.id));
         let mut plan =
             Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost }]);
+        let there = view.state.volumes().iter().filter(|volume| volume.current.node == node.info.id);
+        let members = there.filter(|volume| view.state.membership(&volume.key).is_some());
+        let is_restored = |key| {
+            view.state
+                .backed_up_with(key)
+                .into_iter()
+                .any(|it| recovery.0.contains_key(&BackupSubject::Volume(it)))
+        };
+        plan.answer.notes.extend(members.filter(|volume| !is_restored(&volume.key)).map(|volume| {
+            format!("{} begins empty on a free node, once the other members are ready to fill it", volume.key)
+        }));
         plan.server = lost_server(view, &node).cloned();
         let server = plan.server.iter().map(|it| format!("server {} is removed from the cluster", it.name));
         plan.answer

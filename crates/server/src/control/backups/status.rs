@@ -11,7 +11,9 @@ use proto::v1::{
 use tonic::Status;
 
 use super::{Control, destination};
-use crate::{access::Authorized, grpc_errors::invalid, leader::backups::now};
+use crate::{
+    access::Authorized, control::volumes::has_earlier_member, grpc_errors::invalid, leader::backups::now,
+};
 
 impl Control {
     pub(in crate::control) async fn do_get_backups(
@@ -46,8 +48,11 @@ impl Control {
             .records()
             .map(|(subject, _)| subject.clone())
             .filter(|subject| !matches!(subject, BackupSubject::Image(_)));
-        let subjects: BTreeSet<_> =
+        let mut subjects: BTreeSet<_> =
             state.backup_subjects().chain(volumes).chain(recorded).filter(is_meant).collect();
+        subjects.retain(|it| {
+            !it.volume().is_some_and(|key| state.is_mirror(key)) || backups.restore(it).is_some()
+        });
         Ok(v1::GetBackupsResponse {
             location: backups.destination().map(|it| it.storage.location.clone()),
             is_drill: backups.is_drill(),
@@ -97,6 +102,8 @@ impl Control {
                 Activity { is_pending: true, ..Activity::default() }
             }
         });
+        let is_stopping = subject.volume().is_some_and(|key| has_earlier_member(view, key));
+        let stopping = is_stopping.then(|| Activity { is_pending: true, ..Activity::default() });
         let last_at =
             if subject.volume().is_some() { record.last.as_ref().map(|it| it.at) } else { record.done_at };
         let changed = record.last.iter().flat_map(|last| &last.details.changed);
@@ -108,7 +115,7 @@ impl Control {
                 .map(|at| at.max(now.wall).0),
             is_excluded,
             backup: Some(backup).filter(|it| is_due && *it != Activity::default()),
-            restore: restore.or(switch),
+            restore: restore.or(switch).or(stopping),
             changed: changed
                 .filter_map(|path| Some(path.strip_prefix(&format!("{subject}/"))?.to_owned()))
                 .collect(),

@@ -139,6 +139,7 @@ fn save(task: &Task, backup: &StoredBackup) -> job::Save {
     let folder = |it: &BackupSubject| Folder {
         subject: it.to_string(),
         copy: task.copy_of(it).map_or(0, |id| id.0),
+        source: task.source_of(it).map(|key| BackupSubject::Volume(key).to_string()).unwrap_or_default(),
         ..Folder::default()
     };
     let last = |it| Some(task.state.backups().record(it)?.last.as_ref()?.id.clone());

@@ -1,0 +1,110 @@
+//! The leader's part in the volumes of members and of lost nodes: it replaces them, and holds members back that must not
+//! start yet. `data_planner::losses` has the decisions.
+
+use data_planner::{
+    losses::{self, Remedy},
+    members::is_ready,
+};
+use model::{Replica, Replication, RestoreCause, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
+use store::{BackupChange, Command, ReportedCopies, State, VolumeChange};
+
+use super::explain_conflict;
+use crate::{Codec, Manager, RequestError, proposals::Origin};
+
+impl<C: Codec> Manager<C> {
+    /// Replaces the volumes whose nodes have been lost for long enough.
+    pub(super) fn replace_lost_volumes(&mut self, now: Timestamp) {
+        for key in self.proposed_state().clone().volumes().iter().map(|volume| &volume.key) {
+            // An earlier step may have replaced it together with another volume.
+            let (cluster, mut ids) = (self.proposed_copies(), self.ids.clone());
+            let Some(volume) = cluster.state.volumes().get(key) else { continue };
+            if losses::due_at(cluster, volume).is_none_or(|due| now < due) {
+                continue;
+            }
+            let command = match losses::remedy(cluster, volume) {
+                Ok(Remedy::Empty(node)) => {
+                    Command::Volumes { change: VolumeChange::Empty { volume: key.clone(), node }, at: now }
+                }
+                Ok(Remedy::Restore(recovery)) => {
+                    let restores = recovery.restores(cluster.state, RestoreCause::Unattended, None, &mut ids);
+                    Command::Backups { change: BackupChange::Restore { restores, lost: None }, at: now }
+                }
+                // The problems of the cluster name the obstacle.
+                Err(_) => continue,
+            };
+            self.ids = ids;
+            if let Err(error) = self.propose_command(command, Origin::Internal) {
+                tracing::debug!(%error, "a lost volume could not be replaced; the next tick tries again");
+            }
+        }
+    }
+}
+
+/// Whether a member waits for slot 1, which could not found the group if another slot had a volume first.
+pub(crate) fn awaits_founder(state: &State, replica: &Replica) -> bool {
+    let service = state.service(&replica.service).filter(|service| service.spec.has_members());
+    replica.slot != Slot::FIRST
+        && service.is_some_and(|service| {
+            !state.volume_uses(replica).is_empty() && state.own_volumes(service).is_empty()
+        })
+}
+
+/// Returns the reason why a member gets no node yet because of the others.
+pub(super) fn awaited_member(copies: ReportedCopies<'_>, replica: &Replica) -> Option<String> {
+    let ReportedCopies { state, observed } = copies;
+    let service = state.service(&replica.service).filter(|service| service.spec.has_members())?;
+    let uses = state.volume_uses(replica);
+    if uses.iter().all(|used| state.volumes().get(&used.key).is_none()) {
+        // A new volume must neither hide a group that a restored state does not know, nor take the node of its member.
+        let slots = (1..=service.wanted()).filter_map(Slot::new);
+        let mut all =
+            slots.flat_map(|slot| uses.iter().map(move |used| VolumeKey { slot, ..used.key.clone() }));
+        if let Some(conflict) = all.find_map(|volume| explain_conflict(copies, &volume)) {
+            return Some(conflict);
+        }
+    }
+    let reachable = || {
+        let is_up = |member: &Replica| {
+            member.node.and_then(|id| state.node(id)).is_some_and(|it| it.down_since.is_none())
+        };
+        state.replicas_of(&service.key).filter(move |member| is_up(member))
+    };
+    let stopping = reachable().find(|member| {
+        member.stop_reason == Some(StopReason::VolumesCopied)
+            && !observed.replica(member.id).is_some_and(|seen| seen.has_ended())
+    })?;
+    let is_restart = !reachable().any(|member| member.fills_slot());
+    is_restart.then(|| format!("all members restart, and member {} has not stopped yet", stopping.slot))
+}
+
+/// Refuses a change that leaves only members which may lack the data, although another one has it.
+pub(crate) fn check_remaining(
+    before: ReportedCopies<'_>,
+    after: &State,
+    key: &ServiceKey,
+) -> Result<(), RequestError> {
+    let old = before.state.service(key).filter(|old| old.spec.replication == Replication::Full);
+    let Some((old, new)) = old.zip(after.service(key)) else { return Ok(()) };
+    let remaining = if new.spec.has_members() { new.wanted() } else { new.wanted().min(1) };
+    let ready = || before.state.replicas_of(key).filter(|member| is_ready(before, member));
+    // Without members, nothing promotes a standby.
+    let is_primary = |member: &&std::sync::Arc<Replica>| {
+        before.observed.replica(member.id).is_some_and(|it| it.is_primary)
+    };
+    let primary = ready().filter(is_primary).map(|member| member.slot).max();
+    if let Some(slot) = primary.filter(|slot| !new.spec.has_members() && remaining == 1 && slot.get() > 1) {
+        return Err(RequestError::VolumeInUse(format!(
+            "{key} would continue with the data of member 1, which is a standby; hand the role of the primary over \
+             from member {slot} first"
+        )));
+    }
+    match ready().map(|member| member.slot).min() {
+        Some(slot) if (1..old.wanted()).contains(&remaining) && slot.get() > remaining => {
+            Err(RequestError::VolumeInUse(format!(
+                "{key} would continue with the data of member 1, which is not ready and may lack writes that member \
+                 {slot} has; wait for it, or have it filled again with `wharf volume empty`"
+            )))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
