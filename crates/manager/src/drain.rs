@@ -49,6 +49,9 @@ fn of_replica(view: &View, service: &Service, replica: &Replica) -> Fate {
     if replica.run.is_some() || is_script {
         return Fate::Ends("The drain waits until the run has ended.".to_owned());
     }
+    if orchestrator::RolloutLimits::of(&view.state, service).drains_in_place(&service.spec) {
+        return Fate::Ends("Stops once the other members are available. With volumes, it returns when the node is uncordoned.".to_owned());
+    }
     if let Some(volume) = view.state.volume_uses(replica).pop() {
         if !view.state.volume_group([&volume.key]).leaves_on_drain() {
             return stays("its volumes are on this node, and it has no `onDrain: move`");

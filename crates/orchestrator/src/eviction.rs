@@ -23,14 +23,15 @@ use model::{
 };
 use store::{Observations, ReportedCopies, State};
 
-use crate::{draft::Draft, slot_replica::SlotReplica};
+use crate::{draft::Draft, members, slot_replica::SlotReplica};
 
 /// Whether and why a replica must leave its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Eviction {
     /// The replica may stay.
     NotNeeded,
-    /// The node is drained. The replica stops once it is replaced, and at the deadline in any case.
+    /// The node is drained. The replica stops once it is replaced, and at the deadline unless it is a member
+    /// whose turn has not come.
     Drained { node: NodeId, deadline: Option<Timestamp> },
     /// The node violates a placement rule of the service. The replica stops once it is replaced.
     Misplaced { node: NodeId },
@@ -225,7 +226,7 @@ pub(crate) fn stop_overdue(draft: &mut Draft<'_>) {
         transfer.is_some_and(|one| one.is_switching() && one.purpose != TransferPurpose::Restore)
     };
     let must_stop = |replica: &SlotReplica<'_>| match replica.eviction {
-        Eviction::VolumesCopied => is_paused && !awaits_move(replica),
+        Eviction::VolumesCopied => is_paused && !awaits_move(replica) || members::is_restored(draft, replica),
         _ => is_overdue(replica, draft.now),
     };
     let overdue: Vec<(SlotReplica<'_>, StopReason)> = draft
@@ -234,7 +235,9 @@ pub(crate) fn stop_overdue(draft: &mut Draft<'_>) {
         .filter_map(|replica| Some((*replica, replica.eviction.stop_reason()?)))
         .collect();
     for (replica, reason) in overdue {
-        draft.stop(&replica, reason);
+        if members::obstacle(draft, &replica).is_none() {
+            draft.stop(&replica, reason);
+        }
     }
 }
 

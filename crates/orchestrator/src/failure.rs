@@ -154,7 +154,7 @@ fn missed_progress_deadline(draft: &Draft<'_>) -> Option<String> {
 }
 
 /// Returns the revision to roll back to: the baseline of a stage, the previous one if it was stable, or else the last
-/// stable one. Never one that repeats a script, or lacks data.
+/// stable one. Never one that repeats a script, lacks data, or would turn members into independent replicas.
 ///
 /// A target that was stable itself is rolled back to the previous revision only. The cause of its failure is most
 /// likely not its template, but its environment or a larger number of replicas.
@@ -163,7 +163,9 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
     let is_stable =
         |number| state.revision(key, number).is_some_and(|one| one.status == RevisionStatus::Stable);
     let is_harmless = |earlier: &Arc<Revision>| {
-        !service.was_script(earlier) && state.data_hidden_by(service, &earlier.template).is_none()
+        !service.was_script(earlier)
+            && !service.spec.predates_members(&earlier.template)
+            && state.data_hidden_by(service, &earlier.template).is_none()
     };
     let may_run = |number: &RevisionNumber| {
         *number != target

@@ -27,7 +27,7 @@
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
 //! fails those that crash soon after they have become available.
 //! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
-//! `unhealthy` repairs replicas that hang.
+//! `unhealthy` repairs replicas that hang. `members` lets replicas that replicate each other stop one at a time.
 
 mod clearing;
 mod counts;
@@ -42,6 +42,7 @@ mod global;
 mod halts;
 mod holding;
 mod limits;
+mod members;
 mod moves;
 mod refusals;
 mod rollout;
@@ -137,5 +138,10 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
         wake_at: Some(doubt.until),
     });
     let repair = Outlook { waiting_on: Vec::new(), wake_at: unhealthy::repair(draft) };
-    doubt.or_else(|| watch::outlook(draft)).unwrap_or_default().and(repair).and(Outlook::of(draft))
+    doubt
+        .or_else(|| watch::outlook(draft))
+        .unwrap_or_default()
+        .and(repair)
+        .and(Outlook::of(draft))
+        .and(members::outlook(draft))
 }

@@ -1,6 +1,6 @@
 //! The limits of a rollout: the update policy with percentages converted to numbers and contradictions resolved.
 
-use model::{RevisionNumber, Service, UpdateOrder};
+use model::{OnDrain, RevisionNumber, Service, ServiceSpec, UpdateOrder};
 use store::{Observations, State};
 
 use crate::wanted::{Wanted, wanted};
@@ -14,6 +14,8 @@ pub struct RolloutLimits {
     pub max_surge: u32,
     pub max_unavailable: u32,
     pub order: UpdateOrder,
+    /// Whether the replicas replicate each other, or those of one of the revisions have a primary.
+    pub has_members: bool,
 }
 
 impl RolloutLimits {
@@ -25,6 +27,7 @@ impl RolloutLimits {
     /// - If the running or the target revision has `onPartition: stop` or writes to a volume, the order is stop-first
     ///   whatever the policy says, so that a slot never has two running replicas. The policy may be older or newer than
     ///   that revision.
+    /// - Members stop first, and one at a time.
     ///
     /// For a global service, `wanted` includes the nodes that turn out to be unable to take their replica.
     pub fn of(state: &State, service: &Service) -> RolloutLimits {
@@ -41,14 +44,19 @@ impl RolloutLimits {
         state: &State,
         service: &Service,
         wanted: &Wanted<'_>,
-        mut revisions: impl Iterator<Item = RevisionNumber>,
+        revisions: impl Iterator<Item = RevisionNumber>,
     ) -> RolloutLimits {
-        let runs_once = revisions.any(|revision| {
-            let revision = state.revision(&service.key, revision);
-            revision.is_some_and(|known| known.template.runs_once())
-        });
+        let (mut runs_once, mut has_members) = (false, service.spec.has_members());
+        for revision in revisions.filter_map(|number| state.revision(&service.key, number)) {
+            runs_once |= revision.template.runs_once();
+            has_members |= revision.template.main.health.primary.is_some();
+        }
         let limits = RolloutLimits::of_policy(service, wanted);
-        if runs_once { limits.stop_first() } else { limits }
+        match (has_members, runs_once) {
+            (true, _) => RolloutLimits { max_unavailable: 1, has_members, ..limits }.stop_first(),
+            (false, true) => limits.stop_first(),
+            (false, false) => limits,
+        }
     }
 
     /// Converts the policy for one track of a staged rollout. It always starts first, because the scheduler could not
@@ -63,20 +71,12 @@ impl RolloutLimits {
         let policy = &service.spec.update;
         let max_surge = policy.max_surge.of_rounded_up(size);
         let max_unavailable = policy.max_unavailable.of_rounded_down(size).min(wanted);
+        let limits =
+            RolloutLimits { wanted, max_surge, max_unavailable, order: policy.order, has_members: false };
         match policy.order {
-            UpdateOrder::StartFirst if max_surge == 0 && max_unavailable > 0 => {
-                RolloutLimits { wanted, max_surge, max_unavailable, order: UpdateOrder::StopFirst }
-            }
-            UpdateOrder::StartFirst => RolloutLimits {
-                wanted,
-                max_surge: max_surge.max(1),
-                max_unavailable,
-                order: UpdateOrder::StartFirst,
-            },
-            UpdateOrder::StopFirst => {
-                RolloutLimits { wanted, max_surge, max_unavailable, order: UpdateOrder::StopFirst }
-                    .stop_first()
-            }
+            UpdateOrder::StartFirst if max_surge == 0 && max_unavailable > 0 => limits.stop_first(),
+            UpdateOrder::StartFirst => RolloutLimits { max_surge: max_surge.max(1), ..limits },
+            UpdateOrder::StopFirst => limits.stop_first(),
         }
     }
 
@@ -85,13 +85,19 @@ impl RolloutLimits {
         RolloutLimits { max_surge: 0, max_unavailable, order: UpdateOrder::StopFirst, ..self }
     }
 
+    /// Whether a drain stops a replica without waiting for its successor, because other members continue.
+    pub fn drains_in_place(&self, spec: &ServiceSpec) -> bool {
+        self.has_members && self.wanted > 1 && spec.on_drain == OnDrain::Wait
+    }
+
     /// The number of replicas that must stay available.
     pub fn must_be_available(&self) -> u32 {
         self.wanted - self.max_unavailable
     }
 
-    /// The number of replicas that stop-first prepares in advance: as many as may be replaced at the same time.
+    /// The number of replicas that stop-first prepares in advance: as many as may be replaced at the same time. The
+    /// order of members is not known in advance, because the primary can change.
     pub(crate) fn prepared_ahead(&self) -> u32 {
-        self.max_unavailable.max(1)
+        if self.has_members { self.wanted } else { self.max_unavailable.max(1) }
     }
 }

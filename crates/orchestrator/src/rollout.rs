@@ -12,7 +12,7 @@
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::Draft, error_rates, eviction::Eviction, failback, failure, global, holding, scale,
+    draft::Draft, error_rates, eviction::Eviction, failback, failure, global, holding, members, scale,
     slot_replica::SlotReplica, stages, watch,
 };
 
@@ -46,7 +46,9 @@ const SILENT_TOO_LONG: Millis = Millis::from_secs(30);
 /// Stops every outdated replica that may stop now.
 fn stop_outdated(draft: &mut Draft<'_>) {
     let (mut available, is_suspect) = (draft.available(), error_rates::suspicion(draft).is_some());
-    for old in all_outdated(draft) {
+    let mut outdated = all_outdated(draft);
+    outdated.sort_by_key(SlotReplica::is_primary);
+    for old in outdated {
         if is_suspect && old.revision != draft.target && old.is_ready() && !old.eviction.needs_replacement() {
             continue;
         }
@@ -108,6 +110,12 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
     if failback::keeps(draft, old) {
         return MayStop::NotYet;
     }
+    if members::obstacle(draft, old).is_some() {
+        return MayStop::BlockedByAvailability;
+    }
+    if members::stops_in_place(draft, old) {
+        return MayStop::Now;
+    }
     if old.is_idle()
         && !holding::keeps(draft, old)
         && !may_be_needed_again(draft, old)
@@ -127,7 +135,7 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
     };
     let left = available - u32::from(draft.is_available(old));
     match is_replaceable {
-        true if old.eviction.is_lost() => MayStop::Now,
+        true if old.eviction.is_lost() || draft.limits.has_members => MayStop::Now,
         true if left >= draft.limits.must_be_available() => MayStop::Now,
         true => MayStop::BlockedByAvailability,
         false => MayStop::NotYet,

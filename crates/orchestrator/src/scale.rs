@@ -3,7 +3,7 @@
 
 use model::{Desired, IdSource, Millis, Phase, RolloutPhase, Slot, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica, startup, watch};
+use crate::{draft::Draft, failure, holding, members, slot_replica::SlotReplica, startup, watch};
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a
 /// replica that fails at once is created. It can be shorter if the cluster's time was set since the creation, but
@@ -12,13 +12,17 @@ pub const REPLACE_FAILED_AFTER: Millis = Millis::from_secs(30);
 
 /// Stops all replicas in slots that are neither wanted nor left out.
 pub(crate) fn stop_surplus(draft: &mut Draft<'_>) {
-    let is_known = |slot| draft.wanted.contains(slot) || draft.wanted.left_out.contains_key(&slot);
-    let is_surplus = |replica: &&SlotReplica<'_>| replica.is_kept() && !is_known(replica.slot);
-    let surplus: Vec<SlotReplica<'_>> = draft.replicas().filter(is_surplus).copied().collect();
-    for replica in surplus.iter().rev() {
-        let reason = draft.wanted.leaving.get(&replica.slot).cloned();
-        draft.stop(replica, reason.unwrap_or(StopReason::ScaledDown));
+    for replica in surplus(draft).iter().rev() {
+        if members::obstacle(draft, replica).is_none() {
+            let reason = draft.wanted.leaving.get(&replica.slot).cloned();
+            draft.stop(replica, reason.unwrap_or(StopReason::ScaledDown));
+        }
     }
+}
+
+pub(crate) fn surplus<'a>(draft: &Draft<'a>) -> Vec<SlotReplica<'a>> {
+    let is_known = |slot| draft.wanted.contains(slot) || draft.wanted.left_out.contains_key(&slot);
+    draft.replicas().filter(|replica| replica.is_kept() && !is_known(replica.slot)).copied().collect()
 }
 
 /// Fills vacant slots at once, because that cannot reduce availability. Slots whose replica is on a lost node count as

@@ -175,6 +175,11 @@ impl<'a> SlotReplica<'a> {
         self.ready_since().is_some()
     }
 
+    /// Whether the replica passes the check for the primary, as far as known.
+    pub(crate) fn is_primary(&self) -> bool {
+        !self.is_node_silent && self.observed.is_some_and(|seen| seen.is_primary)
+    }
+
     /// Returns the time at which the replica will have been, or had been, ready for `min_ready`. `None` while it is
     /// not ready. A halted replica only has to be prepared.
     pub(crate) fn available_from(&self, min_ready: Millis) -> Option<Timestamp> {

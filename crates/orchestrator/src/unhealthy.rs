@@ -14,7 +14,7 @@ use model::{
     ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
 };
 
-use crate::{draft::Draft, halts, slot_replica::SlotReplica};
+use crate::{draft::Draft, halts, members, slot_replica::SlotReplica};
 
 /// The time for which a replica stays unhealthy first. The failure of a dependency or its host becomes known meanwhile.
 const GRACE: Millis = Millis::from_secs(15);
@@ -44,6 +44,9 @@ pub(crate) fn repair(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let due = due.max(undisturbed_since + hung.next_check);
     if draft.now < due {
         return Some(due);
+    }
+    if members::obstacle(draft, &hung.replica).is_some() {
+        return Some(draft.now + GRACE);
     }
     match hung.remedy {
         Remedy::Restart => draft.restart_unhealthy(hung.replica.slot, hung.reason),

@@ -51,7 +51,8 @@ fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
             false => WaitingOn::Decision { reason: reason.clone() },
         });
     }
-    if draft.is_blocked_by_availability {
+    // Members have a more exact reason.
+    if draft.is_blocked_by_availability && !draft.limits.has_members {
         let (ready, must_be) = (draft.available(), draft.limits.must_be_available());
         waiting.push(WaitingOn::Availability { ready, must_be });
     }

@@ -7,7 +7,8 @@
 //! apply web template=2 [replicas= surge= unavailable= order= min-ready= healthy-deadline= progress-deadline=
 //!       on-failure= loss=30s on-partition= needs=disk:ssd after=db after-start=db restart=2 secret=2 route=a.test
 //!       steps=10:5m,50:manual steps=none blue-green=manual:5m after-optional=db await-upgrades=true
-//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always watch=10s port=80]
+//!       fail-fast=true writes=/data probe=5s files=keep runs=once timing=main repair=always watch=10s port=80
+//!       replication=full primary=probe]
 //!                         omitted fields keep their values, except after: a service that this one depends on
 //! service db              selects the service of the following lines
 //! scale web 5 | undo web 1 | delete web
@@ -19,7 +20,8 @@
 //! trial for 4s 1=200 2=500   plans every 100 ms and answers its trial requests; other revisions give no status
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
 //!                         failing CODE (its sidecar is still being stopped), completed, stopping, removed,
-//!                         instructed, listening, saying WORDS; web.*@1 selects all kept replicas of revision 1
+//!                         instructed, listening, primary, standby, saying WORDS;
+//!                         web.*@1 selects all kept replicas of revision 1
 //! advance 30s | set back 10m          set back: the leader sets the time back, and converts its observations
 //! node n1 silent | node n1 ready
 //! node n1 down | node n1 up | drain n1 [30s] | uncordon n1 | label n1 disk=ssd | label n1 disk-
@@ -253,6 +255,8 @@ impl Script {
                     seen.instruction.number = last.number;
                 }
                 ["instructed"] => seen.instruction = last,
+                ["primary"] => seen.is_primary = true,
+                ["standby"] => seen.is_primary = false,
                 ["listening"] => seen.listens = true,
                 ["unready"] => crate::support::unready(seen, now),
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),

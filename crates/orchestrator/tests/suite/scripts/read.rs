@@ -51,6 +51,11 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
             let probe = model::Probe { action, interval, timeout: interval, successes: 1, failures: 3 };
             spec.template.main.health.readiness = Some(probe);
         }
+        "replication" if value == "full" => spec.replication = model::Replication::Full,
+        "replication" if value == "none" => spec.replication = model::Replication::Off,
+        "primary" if value == "probe" => {
+            spec.template.main.health.primary = spec.template.main.health.readiness.clone()
+        }
         "timing" => spec.check_timing = [(model::Name::new(value).ok()?, Default::default())].into(),
         "repair" if value == "always" => spec.repairs.restart = model::RestartUnhealthy::Always,
         "repair" if value == "never" => spec.repairs.restart = model::RestartUnhealthy::Never,
