@@ -28,6 +28,8 @@ pub enum Exemption {
     DataUnknownAfterRestore,
     /// No order of stops keeps a service available while its data is copied or replaced.
     StopForData,
+    /// The deadline of a drain stops replicas without a replacement, unless they are members.
+    DrainDeadline,
     /// The node of a volume has no room for the replica after a failed transfer.
     NoRoomAtVolume,
     /// A user has stopped or paused the service. Paused replicas get no probes, and keep their endpoints.

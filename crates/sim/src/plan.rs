@@ -6,6 +6,7 @@ mod administration;
 mod data;
 mod draw;
 mod manifest;
+mod members;
 mod request;
 mod sharing;
 mod stages;
@@ -22,6 +23,7 @@ pub(crate) use access::admin_client;
 pub(crate) use administration::ci_binding;
 pub(crate) use data::first_volume;
 pub(crate) use manifest::{PORT, ServiceDraft, images, key, name};
+pub(crate) use members::DATABASE;
 pub(crate) use request::{MembershipRequest, NodeAction, UserRequest, VolumeAction};
 pub use sharing::has_shared_volumes;
 pub use stages::has_stages;
@@ -381,6 +383,7 @@ impl Plan {
             (8, Plan::add_script),
             (20, Plan::add_agent_outage),
             (15, Plan::add_hanging_service),
+            (6, Plan::add_members),
         ];
         for (one_in, add) in parts {
             let mut random = random.fork();

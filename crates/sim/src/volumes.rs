@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent_core::ContainerId;
 use model::{
-    Assignment, CopyHistory, CopyId, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeKey, VolumeUse,
+    Assignment, CopyHistory, CopyId, EnvValue, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeKey,
+    VolumeUse,
 };
 
 use crate::{
@@ -87,6 +88,13 @@ impl Volumes {
         }
     }
 
+    /// Lets an empty copy take the place of the earlier one. Only a member that is told to join may begin without data.
+    fn fill_from_members(&mut self, volume: &VolumeKey, id: CopyId) {
+        if self.copies.get(&id).is_some_and(|directory| directory.content.is_none()) {
+            self.abandoned.extend(self.written.remove(volume).map(|(_, earlier)| earlier));
+        }
+    }
+
     fn is_used(&self, id: CopyId) -> bool {
         self.users.values().flatten().any(|(_, used)| *used == id)
     }
@@ -130,8 +138,12 @@ impl World {
     /// Checks that a replica starts with all data, and alone unless all writers share one copy, and lets it write.
     pub(crate) fn volumes_open(&mut self, node: usize, id: &ContainerId, assignment: &Assignment) {
         let used: Vec<(VolumeUse, CopyId)> = assignment.copies().collect();
+        let start = assignment.template.main.env.get("WHARF_START");
         for (own, copy) in &used {
             let volume = &own.key;
+            if start == Some(&EnvValue::Text("join".to_owned())) {
+                self.volumes.fill_from_members(volume, *copy);
+            }
             let writer =
                 self.volumes.excluded_by(own, *copy).find(|other| other.replica != id.replica).cloned();
             let is_here =

@@ -255,11 +255,13 @@ impl World {
 
     pub(crate) fn probed(&mut self, node: usize, incarnation: u32, id: ContainerId, kind: ProbeKind) {
         let (now, calm) = (self.cx.now, self.cx.calm);
+        let is_primary = kind == ProbeKind::Primary && self.claims_role(id.replica);
         let process = self.nodes[node].host.processes.get(&id).filter(|process| process.runs());
         let result = match (process.map(|process| &process.lifecycle), kind) {
             (None, _) => Err("nothing listens"),
             (Some(lifecycle), _) if lifecycle.hangs(calm, now) => Err("timeout"),
             (Some(_), ProbeKind::Liveness) => Ok(()),
+            (Some(_), ProbeKind::Primary) if is_primary => Ok(()),
             (Some(lifecycle), ProbeKind::Startup | ProbeKind::Readiness) if lifecycle.is_ready(calm, now) => {
                 Ok(())
             }

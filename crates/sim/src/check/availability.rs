@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use consensus::Persist;
-use model::{Desired, Replica, ReplicaId, RevisionNumber, Service, StopReason, VolumeUse};
+use model::{Desired, Replica, ReplicaId, RevisionNumber, Scheduling, Service, StopReason, VolumeUse};
 use orchestrator::RolloutLimits;
 use store::{Command, State, Step};
 
@@ -29,6 +29,7 @@ impl World {
                 self.cx.log(format_args!("server {server}: decides at {index} for {service}: {steps_said}"));
                 if let Some(service) = before.service(service) {
                     self.check_stages(at.term, &before, service, steps);
+                    self.check_primary_is_last(&before, service, steps);
                 }
                 if self.plan.gentle {
                     self.check_availability(decider, &before, service, steps);
@@ -77,6 +78,10 @@ impl World {
             .filter(|replica| {
                 is_counted(replica)
                     && known(replica)
+                    && !self.cx.exempts(
+                        Exemption::DrainDeadline,
+                        !limits.has_members && has_deadline(before, replica),
+                    )
                     && !self
                         .cx
                         .exempts(Exemption::StopForData, stops_for_sharing(before, service, steps, replica))
@@ -101,6 +106,11 @@ impl World {
         let main = node.and_then(|node| node.host.main_of(replica.id));
         main.is_some_and(|main| !main.is_ending && main.lifecycle.is_ready(self.cx.calm, self.cx.now))
     }
+}
+
+fn has_deadline(state: &State, replica: &Replica) -> bool {
+    let node = replica.node.and_then(|node| state.node(node));
+    node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { deadline: Some(_), .. }))
 }
 
 /// Whether no order of stops could keep a service available: all users of a shared volume stop for its last pass, and a

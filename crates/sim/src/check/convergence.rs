@@ -161,7 +161,9 @@ impl World {
             let is_local = other.info.id == node.info.id;
             for record in other.ledger.records() {
                 let Some(replica) = view.state.replica(record.id()) else { continue };
-                let ready = record.address.filter(|_| record.ready_since.is_some());
+                let is_standby = record.assignment.template.main.health.primary.is_some()
+                    && self.primary.is_none_or(|(primary, _)| primary != replica.id);
+                let ready = record.address.filter(|_| record.ready_since.is_some() && !is_standby);
                 if !is_local && !self.converges(view, replica) {
                     unstable.extend(record.address);
                     continue;

@@ -15,6 +15,7 @@ impl World {
     pub(crate) fn check_periodically(&mut self) {
         for node in 0..self.nodes.len() {
             self.check_serving(node);
+            self.check_single_primary(node);
         }
         self.check_interruptions();
         self.check_convergence();

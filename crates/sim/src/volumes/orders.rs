@@ -88,8 +88,14 @@ impl World {
     /// Makes one pass over the source of a copy. Returns `None` if it cannot be read.
     fn copy_pass(&mut self, node: usize, order: &IncomingCopy) -> Option<CopyProgress> {
         let source = self.volumes.copies.get(&order.from.id)?.clone();
-        // A restored cluster does not know the replicas that are still stopping. The source then refuses the last pass.
-        let is_refused = order.is_final && self.backups.was_restored() && self.volumes.is_used(order.from.id);
+        // The source refuses a last pass beside a replica. A restored cluster does not know those that are still stopping,
+        // and a node that was cut off still has the order of a transfer that has failed.
+        let is_outdated = self.nodes[source.node].agent.as_ref().is_some_and(|agent| {
+            source.node != node && agent.volume_orders.outgoing.iter().all(|(id, _)| *id != order.from.id)
+        });
+        let is_refused = order.is_final
+            && (self.backups.was_restored() || is_outdated)
+            && self.volumes.is_used(order.from.id);
         if is_refused || self.nodes[source.node].unreachable_until > self.cx.now {
             return None;
         }
