@@ -31,6 +31,7 @@ export const DETAILS = [
   "/actions/backup?namespace=shop&name=orders.1",
   "/configs/shop/settings",
   "/nodes/host-1",
+  "/loss",
   "/actions/scale?namespace=shop&name=web&replicas=5",
   "/actions/drain?node=host-1",
 ];

@@ -154,11 +154,16 @@ class Cluster:
         self.wharf("node", "uncordon", f"host-{host}")
 
     def reboot(self, host: int) -> None:
-        """Stops the containers and daemons as the systemd units do, and boots again."""
+        self.shut_down(host)
+        self.switch_on(host)
+        wait_for("the cluster", self.expect_complete)
+
+    def shut_down(self, host: int) -> None:
+        """Stops the containers and daemons as the systemd units do, and switches the host off."""
         for role, request in [("agent", signal.SIGPWR), ("server", signal.SIGTERM)]:
             self.daemons[host, role].send_signal(request)
             self.daemons[host, role].wait(PATIENCE_S)
-        self.cut_power(host)
+        self.switch_off(host)
 
     def cut_power(self, host: int) -> None:
         """Syncs the disk, ends all processes at once, and boots again."""

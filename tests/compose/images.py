@@ -18,8 +18,10 @@ def write_image(archive: Path, name: str, layer: Path, config: dict) -> Path:
     with layer.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
     platform = {"os": "linux", "architecture": run("dpkg", "--print-architecture").stdout.strip()}
+    # Builders need an entry of the history for each layer, and its time for their cache.
+    layers = {"rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]}, "history": [{"created": "2020-01-01T00:00:00Z"}]}
     documents = {
-        "config.json": platform | {"config": config, "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]}},
+        "config.json": platform | {"config": config} | layers,
         "manifest.json": [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}],
     }
     with tarfile.open(archive, "w") as tar:

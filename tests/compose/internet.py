@@ -11,17 +11,18 @@ import subprocess
 import threading
 import time
 import uuid
+from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from cluster import Cluster, run, wait_for
+from cluster import HOSTS, Cluster, run, wait_for
 from images import write_busybox, write_image
 
 PRIMARY, SECONDARY = "192.0.2.2", "192.0.2.3"
 DIRECTORY = f"https://{PRIMARY}:14000/dir"
 TSIG_KEY, BINDING_KEY, API_TOKEN = (base64.b64encode(bytes([n]) * 33).decode() for n in (1, 2, 3))
-ZONES = ("example.com", "example.net", "corp")
+ZONES = ("example.com", "example.net", "example.test", "corp")
 
 
 def start(name: str, line: str) -> None:
@@ -61,7 +62,7 @@ def count_at_ca(text: str) -> int:
     return Path(os.environ["TMPDIR"], "pebble.log").read_text().count(text)
 
 
-def start_cluster(wharf: Path) -> Cluster:
+def start_cluster(wharf: Path, hosts: Sequence[int] = HOSTS) -> Cluster:
     """Starts everything, with its files in the current folder. The image shop/web:1 answers `new` at port 8080."""
     run("ip", "address", "add", f"{SECONDARY}/32", "dev", "test0")
     start_name_server(PRIMARY, "acl: signed")
@@ -77,7 +78,7 @@ def start_cluster(wharf: Path) -> Cluster:
     for name, secret in [("tsig", TSIG_KEY), ("binding", BINDING_KEY), ("token", API_TOKEN)]:
         Path(f"{name}.txt").write_text(f"{secret}\r\n", encoding="utf-8-sig")
 
-    cluster = Cluster(wharf)
+    cluster = Cluster(wharf, hosts)
     ca = f"--acme-directory {DIRECTORY} --acme-ca https.pem --acme-eab team --acme-eab-key-file binding.txt"
     wait_for("the newest level", lambda: cluster.wharf("proxy", "configure", *ca.split()))
     write_busybox(Path.cwd())
@@ -134,8 +135,9 @@ class Cloudflare(BaseHTTPRequestHandler):
         if new["ttl"] < 60 or not new["name"].endswith(f".{self.ZONE}"):
             return self.refuse(400, 1004, "DNS Validation Error")
         new["id"] = uuid.uuid4().hex
-        self.server.records[new["id"]] = new
         update("example.net", "add {name}. {ttl} {type} {content}".format(**new))
+        # Proxied records have the TTL "automatic".
+        self.server.records[new["id"]] = new = new | ({"ttl": 1} if new.get("proxied") else {})
         return self.answer(new)
 
     def do_GET(self) -> None:
@@ -157,10 +159,13 @@ class Cloudflare(BaseHTTPRequestHandler):
                 self.page(list(records.values()), query)
             case "POST", ["zones", "z1", "dns_records"]:
                 self.create(json.loads(body))
+            case "PATCH", ["zones", "z1", "dns_records", key] if key in records:
+                records[key] |= json.loads(body)
+                self.answer(records[key])
             case "DELETE", ["zones", "z1", "dns_records", key] if key in records:
                 update("example.net", "del {name}. {type} {content}".format(**records.pop(key)))
                 self.answer({"id": key})
             case _:
                 self.refuse(404, 7003, "No route for that URI")
 
-    do_POST = do_DELETE = do_GET
+    do_POST = do_PATCH = do_DELETE = do_GET

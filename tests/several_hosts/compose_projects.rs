@@ -430,6 +430,28 @@ fn life_of_a_project_with_backups_in_minio_matches_the_model() {
 }
 
 #[test]
+fn failover_of_postgres_loses_no_commit_with_the_power_of_the_primary() {
+    passes("failover", &["--rounds", "1"]);
+}
+
+#[test]
+#[ignore = "it takes half an hour: tests/run long"]
+fn failover_of_postgres_needs_no_person_in_each_kind_of_fault() {
+    passes("failover", &["--first", "1", "--rounds", "14"]);
+}
+
+#[test]
+#[ignore = "it takes a quarter of an hour, and needs MinIO: tests/run long"]
+fn failover_guide_adopts_and_restores_a_database_with_minio() {
+    passes("failover", &["--data", "100"]);
+}
+
+#[test]
+fn garage_keeps_uploads_through_updates_and_losses() {
+    passes("uploads", &[]);
+}
+
+#[test]
 fn site_moves_from_nginx_without_a_failed_request() {
     passes("move-site", &[]);
 }
@@ -437,6 +459,21 @@ fn site_moves_from_nginx_without_a_failed_request() {
 #[test]
 fn site_gets_certificates_through_dns() {
     passes("dns-challenges", &[]);
+}
+
+#[test]
+fn site_gets_dns_records_at_both_providers() {
+    passes("dns-records", &["providers"]);
+}
+
+#[test]
+fn site_moves_away_from_lost_and_drained_hosts_in_dns() {
+    passes("dns-records", &["failures"]);
+}
+
+#[test]
+fn site_moves_to_a_recovered_cluster_only_on_request() {
+    passes("dns-records", &["recovery"]);
 }
 
 #[test]

@@ -109,9 +109,13 @@ impl Host {
         succeed(self.command().arg(&self.program).args(args))
     }
 
+    pub(crate) fn switch_on(&self) {
+        succeed(self.script("boot").args(self.program.parent()));
+    }
+
     /// Switches the host on, and starts the daemons that have joined a cluster. Does not wait for them.
     pub fn boot(&self) {
-        succeed(self.script("boot").args(self.program.parent()));
+        self.switch_on();
         DAEMONS
             .into_iter()
             .filter(|daemon| self.folder.join(daemon).exists())

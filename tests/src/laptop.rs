@@ -1,6 +1,6 @@
 //! The test laptop: an unprivileged account on the private host, with the real `ssh` client.
 
-use std::{fs, process::Command};
+use std::{fs, process::Command, sync::mpsc, thread, time::Duration};
 
 use serde_json::json;
 
@@ -73,6 +73,33 @@ impl Laptop {
                 self.admission()
             ));
         }
+    }
+
+    /// Runs `work`, and restarts each rented host that `systemctl reboot` halts meanwhile. Returns those hosts in order.
+    pub fn with_reboots(hosts: &Hosts, work: impl FnOnce()) -> Vec<u8> {
+        let start = "set -e; mkdir -p /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local
+            /usr/sbin/sshd -f /dev/null
+            for it in server agent; do [ ! -e /var/lib/wharf/$it ] || /usr/local/bin/systemctl enable wharf-$it; done";
+        let (working, ended) = mpsc::channel::<()>();
+        thread::scope(|scope| {
+            let firmware = scope.spawn(move || {
+                let mut rebooted = Vec::new();
+                while ended.recv_timeout(Duration::from_millis(100)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                    for number in hosts.all().filter(|it| hosts.host(*it).path("/run/halted").exists()) {
+                        hosts.host(number).lose_power();
+                        hosts.host(number).switch_on();
+                        hosts.host(number).sh(start);
+                        rebooted.push(number);
+                    }
+                }
+                rebooted
+            });
+            // A panic of `work` drops it too.
+            let working = working;
+            work();
+            drop(working);
+            firmware.join().expect("the hosts boot")
+        })
     }
 
     /// Checks the exit code of a script and parts of its output, and returns the output.
