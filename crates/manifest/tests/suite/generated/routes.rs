@@ -135,7 +135,7 @@ pub(super) fn with_routes(
     if let model::Strategy::BlueGreen(both) = &mut stages {
         both.preview.take_if(|_| spec.routes.iter().all(|route| route.redirect.is_some()));
     }
-    if spec.mode == Mode::Replicated && spec.update.order == UpdateOrder::StartFirst {
+    if spec.mode == Mode::Replicated && spec.update.order == UpdateOrder::StartFirst && !spec.has_members() {
         spec.update.strategy = stages;
     }
     spec
