@@ -65,6 +65,8 @@ fn files_that_fill_most_of_the_disk_need_room_only_for_their_changes() {
         "while [ $(df --output=pcent . | tr -dc 0-9) -lt 80 ]; do ((++i)); head -c 4M /dev/urandom >$i; done",
     );
     site.assert_restores(&site.save());
+    // On a slow machine, some files had settled by then. Now none has, so the next backup reads them all.
+    site.try_save(writer(&site, "touch *", "")).unwrap();
     settle();
     let [first, second] = [quiet(), quiet()];
     assert_eq!(site.try_save(first.clone()).unwrap().bytes, first.done_bytes.load(Relaxed));
