@@ -55,6 +55,8 @@ struct Memory {
     since: Timestamp,
     due_at: Timestamp,
     is_current: bool,
+    /// The target of its CNAME record at the last reading.
+    alias: Option<String>,
 }
 
 /// Returns the names that are to have records in a zone.
@@ -99,8 +101,11 @@ impl Planner {
         } else if hosts::addresses(&status.hosts) != hosts::addresses(&zone.status.hosts) {
             self.outdate_all(now);
         }
+        let aliases = claims.keys().filter_map(|name| self.names.get(name)?.alias.clone());
+        let targets = BTreeSet::from_iter(aliases);
         for ZoneName { name, .. } in &status.names {
             let claim = claims.get(name).copied().unwrap_or_else(|| match self.names.get(name) {
+                _ if targets.contains(name.as_str()) => Claim::Unused,
                 Some(Memory { claim: Claim::Expired, .. }) => Claim::Expired,
                 Some(Memory { claim: Claim::Unused, since, .. })
                     if now.since(*since).0 >= UNUSED_TTLS * ttl.0 =>
@@ -110,7 +115,10 @@ impl Planner {
                 Some(_) | None => Claim::Unused,
             });
             if self.names.get(name).is_none_or(|memory| memory.claim != claim) {
-                self.names.insert(name.clone(), Memory { claim, since: now, due_at: now, is_current: false });
+                self.names.insert(
+                    name.clone(),
+                    Memory { claim, since: now, due_at: now, is_current: false, alias: None },
+                );
             }
         }
         status
@@ -141,6 +149,11 @@ impl Planner {
         if self.successor.is_none() && successor.is_some() {
             self.successor = successor;
             self.outdate_all(now);
+        }
+        for (name, found) in &read {
+            if let (Some(memory), Ok(found)) = (self.names.get_mut(name), found) {
+                memory.alias = records::alias(&found.records).map(str::to_owned);
+            }
         }
         let plan = |(name, found): (HostName, Result<Found, String>)| {
             let claim = if is_adopted(&name) { Claim::Adopted } else { self.names.get(&name)?.claim };

@@ -105,6 +105,13 @@ pub(crate) fn successor(settings: &ZoneSettings, found: &Found) -> Option<Cluste
     marks.find(|(_, replaced)| *replaced == Some(settings.owner)).map(|(owner, _)| owner)
 }
 
+/// Returns the target of a CNAME record.
+pub(crate) fn alias(records: &[Record]) -> Option<&str> {
+    records
+        .iter()
+        .find_map(|it| if let Data::Alias(target) = &it.data { Some(target.as_str()) } else { None })
+}
+
 enum Owner<'a> {
     Nobody,
     ThisCluster,
@@ -116,9 +123,7 @@ enum Owner<'a> {
 /// Two clusters that mark a name at the same moment both leave it alone. wharf never writes a CNAME record.
 fn owner<'a>(settings: &ZoneSettings, records: &'a [Record]) -> Owner<'a> {
     let marks = || records.iter().filter_map(|record| Some(record.mark()?.0));
-    let alias =
-        records.iter().find_map(|it| if let Data::Alias(target) = &it.data { Some(target) } else { None });
-    match (marks().find(|id| *id != settings.owner && Some(*id) != settings.predecessor), alias) {
+    match (marks().find(|id| *id != settings.owner && Some(*id) != settings.predecessor), alias(records)) {
         (Some(other), _) => Owner::OtherCluster(other),
         (None, Some(target)) => Owner::Alias(target),
         (None, None) if marks().next().is_some() => Owner::ThisCluster,
@@ -145,7 +150,8 @@ pub(crate) fn plan(
         }
         (Claim::Unused | Claim::Expired, _, _) => return Plan { name, edits: Vec::new(), result: None },
         (_, Some(successor), _) => Some(format!("cluster {successor} has replaced this one")),
-        (_, None, Owner::ThisCluster) => None,
+        (_, None, Owner::ThisCluster) => (!zone.keeps(&name) && has_moved(settings, found, own_addresses))
+            .then(|| "its records were pointed elsewhere while wharf did not keep them".to_owned()),
         (_, None, Owner::Alias(target)) if zone.status.names.iter().any(|it| it.name.as_str() == target) => {
             return Plan::new(
                 name,
@@ -171,6 +177,14 @@ pub(crate) fn plan(
         }
         None => Plan::new(name, edits(zone, found), RecordState::Kept, ""),
     }
+}
+
+/// Whether a name has the mark of this very cluster, but only addresses of others.
+fn has_moved(settings: &ZoneSettings, found: &Found, own_addresses: &BTreeSet<IpAddr>) -> bool {
+    let addresses = BTreeSet::from_iter(found.records.iter().filter_map(Record::address));
+    found.records.iter().filter_map(Record::mark).all(|(owner, _)| owner == settings.owner)
+        && !addresses.is_empty()
+        && addresses.is_disjoint(own_addresses)
 }
 
 fn plan_unused(

@@ -273,6 +273,23 @@ fn a_cname_to_another_name_of_the_cluster_is_left_alone() {
     world.claims.insert(name("example.com"), Claim::Wanted);
     world.expect_after(1, &[]);
     assert_eq!(world.state(SHOP), Some(RecordState::Alias));
+    // Its target stays without a route of its own, for as long as the alias has one.
+    world.claims.remove(&name("example.com"));
+    world.run(5_000);
+    assert_eq!((world.hosts_of("example.com"), world.state(SHOP)), (vec![1, 2, 3], Some(RecordState::Alias)));
+    world.claims.clear();
+    world.run(5_000);
+    assert_eq!(world.hosts_of("example.com"), []);
+}
+
+#[test]
+fn records_that_were_pointed_elsewhere_after_a_release_need_an_adoption() {
+    for (host, expected) in [(9, &[9][..]), (1, &[1, 2, 3])] {
+        let mut world = World::new(vec![record(Data::Address(address(host))), mark(OWN.to_string())]);
+        world.expect_after(1_000, expected);
+        world.adopt();
+        world.expect_after(1_000, &[1, 2, 3]);
+    }
 }
 
 #[test]
@@ -345,5 +362,36 @@ fn public_addresses_come_from_the_label_or_from_default_routes_with_public_ipv4(
             expected.map(parse),
             "{found}"
         );
+    }
+}
+
+/// [`World::execute`] checks each edit on the way.
+#[test]
+fn random_faults_never_empty_a_name_or_touch_a_foreign_one_and_the_records_settle() {
+    for seed in 0..200 {
+        let (mut world, mut random) = (World::settled(), model::IdSource::new(seed));
+        let (mail, foreign) = (name("mail.example.com"), vec![record(Data::Address(address(9)))]);
+        world.provider.insert(mail.clone(), foreign.clone());
+        world.claims.insert(mail.clone(), Claim::Wanted);
+        let mut below = |end: u64| random.next_u64() % end;
+        for _ in 0..20 {
+            let host = 1 + below(4) as u8;
+            match below(8) {
+                0 | 1 => world.set(&[(host, SILENT)]),
+                2 => world.set(&[(host, DRAINED)]),
+                3..=5 => world.set(&[(host, good(host))]),
+                6 => world.is_provider_down = !world.is_provider_down,
+                // Another server becomes the leader.
+                _ => world.planner = Planner::default(),
+            }
+            world.run(below(40) as u32);
+            assert_ne!(world.hosts_of(SHOP), [], "seed {seed}");
+        }
+        world.is_provider_down = false;
+        world.set(&[(1, good(1))]);
+        world.run(90);
+        let healthy = world.health.iter().filter(|(host, health)| **health == good(**host));
+        assert_eq!(world.hosts_of(SHOP), Vec::from_iter(healthy.map(|(host, _)| *host)), "seed {seed}");
+        assert_eq!(world.provider[&mail], foreign, "seed {seed}");
     }
 }
