@@ -98,6 +98,8 @@ def adopt(arguments: list[str]) -> None:
         run(f"CREATE ROLE {ROLE} LOGIN SUPERUSER REPLICATION")
     if ROLE not in run("SELECT datname FROM pg_database"):
         run(f"CREATE DATABASE {ROLE} TEMPLATE template0")
+    # The image and your scripts change files such as postgresql.conf without a sync.
+    subprocess.run(["sync", "--file-system", FOLDER], check=True)
 
 
 def admit_members(arguments: list[str]) -> None:

@@ -17,6 +17,7 @@ import group
 SHARED = """max_connections max_locks_per_transaction max_prepared_transactions max_replication_slots max_wal_senders
     max_worker_processes track_commit_timestamp wal_level wal_keep_size hba_file ident_file""".split()  # noqa: SIM905
 SETTINGS_KEY = f"/service/{group.SERVICE}/config"
+NO_PRIMARY = "the standby receives no changes from a primary"
 
 
 def publish_settings(arguments: list[str]) -> bool:
@@ -115,7 +116,9 @@ def state() -> str:
     if status == 200 and answer["role"] == "primary":
         return "primary"
     if answer.get("replication_state") != "streaming":
-        return "the standby receives no changes from a primary"
+        return NO_PRIMARY
+    if answer.get("pause"):
+        return "failovers are switched off; `patronictl resume` switches them on"
     if answer["xlog"].get("paused"):
         return "the standby has paused its replay"
     return "standby" if answer.get("quorum_standby") else "the standby is catching up"

@@ -20,7 +20,7 @@ import etcd
 import failover
 import group
 
-# A member stays ready for this long without a role, which is longer than a failover takes.
+# A running standby stays ready for this long without a primary, which is longer than a failover takes.
 FAILOVER_S = 45
 
 
@@ -60,7 +60,7 @@ def watch(*programs: subprocess.Popen) -> None:
             del first_steps[state]
         if state in ("primary", "standby"):
             ready_until = time.monotonic() + FAILOVER_S
-        elif time.monotonic() < ready_until:
+        elif state == failover.NO_PRIMARY and time.monotonic() < ready_until:
             state = "standby"
         report(state)
         pause(*programs)
