@@ -155,17 +155,18 @@ class Visitor(Thread):
         # The time and the key of each acknowledged commit.
         self.commits: list[tuple[float, str]] = []
         self.errors: list[tuple[float, str]] = []
+        self.address = self.resolve()
         self.start()
 
     def run(self) -> None:
         # The first answer has been in a cache for some time.
-        address, expires = self.resolve(), time.monotonic() + random.Random(self.number).uniform(0, TTL_S)
+        expires = time.monotonic() + random.Random(self.number).uniform(0, TTL_S)
         for count in itertools.count():
             if time.monotonic() >= expires:
-                address, expires = self.resolve(), time.monotonic() + TTL_S
+                self.address, expires = self.resolve(), time.monotonic() + TTL_S
             key = f"{self.number}-{count}"
-            if error := self.order(address, key):
-                self.errors.append((time.monotonic(), f"{address}: {error}"))
+            if error := self.order(self.address, key):
+                self.errors.append((time.monotonic(), f"{self.address}: {error}"))
             else:
                 self.commits.append((time.monotonic(), key))
             time.sleep(0.5)
@@ -202,6 +203,10 @@ class Visitors:
             expect(times and times[-1] - times[0] >= seconds, f"visitor {visitor.number}: {visitor.errors[-3:]}")
 
         wait_for("commits without a person's help", lambda: [check(visitor) for visitor in self.all])
+
+    def expect_on_all_hosts(self) -> None:
+        addresses = {visitor.address for visitor in self.all}
+        expect(len(addresses) == len(HOSTS), f"the visitors use only {addresses}")
 
     def keys(self, since: float = 0) -> set[str]:
         return {key for visitor in self.all for at, key in list(visitor.commits) if at >= since}
