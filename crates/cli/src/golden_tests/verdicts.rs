@@ -123,6 +123,23 @@ fn a_paused_rollout_fails_the_wait_for_availability_only_if_replicas_stay_away()
 }
 
 #[test]
+fn a_recovered_service_may_wait_for_a_dependency_that_starts_slowly() {
+    let target = WaitTarget::Available { service: fixtures::manifest("").key };
+    for (not_ready, is_patient) in [(1, true), (0, false)] {
+        let volume_conflict = Some("the cluster was recovered, and db starts first".to_owned());
+        let reason = model::Unplaceable { volume_conflict, not_ready, ..Default::default() };
+        let mut waiting = found(completed());
+        let on = model::WaitingOn::Placement { slot: model::Slot::FIRST, reason };
+        (waiting.available, waiting.waiting_on) =
+            (0, vec![client::status::Waiting { text: on.to_string(), on }]);
+        let Verdict::Open(_, Some(doubt)) = evaluate(&target, Some(&waiting), &[]) else {
+            panic!("no doubt")
+        };
+        assert_eq!(doubt.patience.as_secs() > 600, is_patient, "{doubt:?}");
+    }
+}
+
+#[test]
 fn exit_codes_are_ordered_by_severity() {
     use Code::{DeadlinePassed, Done, FailedAndPaused, RolledBack, Superseded, Unplaceable};
     let worse = [Done, RolledBack, FailedAndPaused, DeadlinePassed, Unplaceable, Superseded];

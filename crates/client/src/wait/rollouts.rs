@@ -26,6 +26,8 @@ const UNPLACEABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for such a replica while nodes are unreachable. After the failure of the leader's host, agents need
 /// some seconds to find the next leader.
 const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
+/// After a restore, replicas get no node until their dependencies have started, and the earlier members have stopped.
+const TURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How long to wait for the cluster to end a rollout whose dependency has failed, which gives the more exact result.
 const FAILED_DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,7 +128,13 @@ fn first_start(found: &ServiceView, revision: RevisionNumber) -> Option<Doubt> {
 fn evaluate_availability(found: &ServiceView) -> Verdict {
     let Service { key, revision, rollout, .. } = &found.service;
     if lacks_replicas(found) {
+        let has_turn_later = found.waiting_on.iter().any(|waiting| {
+            matches!(&waiting.on, WaitingOn::Placement { reason, .. } if reason.volume_conflict.is_some() && reason.not_ready > 0)
+        });
         return match (open(found), &rollout.phase) {
+            (Verdict::Open(step, Some(doubt)), _) if has_turn_later => {
+                Verdict::Open(step, Some(Doubt { patience: TURN_TIMEOUT, ..doubt }))
+            }
             (Verdict::Open(step, None), RolloutPhase::Paused { reason, .. }) => {
                 let text = format!("lacks replicas, and its rollout is paused: {reason}");
                 Verdict::Open(
