@@ -12,7 +12,7 @@ use crate::{draft::Draft, eviction::Eviction, rollout, scale, slot_replica::Slot
 /// too, so that a deploy can repair them all.
 const BROKEN_AFTER: Millis = Millis::from_secs(30);
 
-/// The time that the members get to choose a primary after the last of them has become ready.
+/// The time that the members get to choose a primary after its loss, and after the last of them has become ready.
 const ELECTION: Millis = Millis::from_secs(60);
 
 /// The reason why a member must not stop yet.
@@ -133,7 +133,10 @@ fn election_end(draft: &Draft<'_>) -> Option<Timestamp> {
     };
     let is_missing =
         has_check(draft.target) && running().all(|member| has_check(member.revision) && !member.is_primary());
-    running().filter(|_| is_missing).filter_map(|member| member.available_from(ELECTION)).max()
+    let after_starts = running().filter_map(|member| member.available_from(ELECTION));
+    let after_loss =
+        draft.observations.without_primary_since(&draft.service.key).map(|since| since + ELECTION);
+    after_starts.chain(after_loss).max().filter(|_| is_missing)
 }
 
 /// Whether a slot has no member that is stopping, starting or unready for a moment.
