@@ -68,9 +68,9 @@ fn members_adopt_a_volume_are_restored_from_any_of_them_and_return_to_one_replic
     project.says("wharf backup restore data", 0, &["all members restart"]);
     assert_ne!(members(&project, "restored two, join, join"), group);
     project.ok("wharf volume adopt data.1 --copy $(wharf volume describe data.1 -o 'jsonpath={.earlierCopies[0].id}')");
-    assert_eq!(members(&project, "first old, join two, join three"), group);
+    assert_eq!(members(&project, "join old, join two, join three"), group);
     project.ok("wharf volume empty data.3");
-    assert_eq!(members(&project, "first old, join two, join"), group);
+    assert_eq!(members(&project, "join old, join two, join"), group);
 
     project.write(PLAIN);
     project.ok("wharf up -d");
@@ -82,13 +82,16 @@ fn members_adopt_a_volume_are_restored_from_any_of_them_and_return_to_one_replic
 fn members_survive_deletions_a_lost_host_and_a_lost_cluster() {
     let mut hosts = Hosts::start(3);
     let (project, group) = adopt(&hosts);
+    // The same replica starts again, as it would after the loss of its disk.
+    project.ok("wharf exec db.1 -- busybox rm /start; wharf compose restart db");
+    assert_eq!(members(&project, "join old, join, join"), group);
     write(&project, 2, "two");
     project.ok(&format!("wharf backup setup {DESTINATION}; wharf down; wharf up -d"));
-    assert_eq!(members(&project, "first old, join two, join"), group);
+    assert_eq!(members(&project, "join old, join two, join"), group);
     project.ok("wharf down -v; wharf up -d");
     assert_ne!(members(&project, "first, join, join"), group);
     project.ok("wharf volume adopt data.1");
-    assert_eq!(members(&project, "first old, join two, join"), group);
+    assert_eq!(members(&project, "join old, join two, join"), group);
 
     hosts.host(3).lose_power();
     project.wait_for("wharf status", "no other node can take it");

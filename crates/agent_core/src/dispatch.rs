@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Assignment, Desired, Dispatch, Phase, ReplicaId, Timestamp};
+use model::{Assignment, Desired, Dispatch, MemberStart, Phase, ReplicaId, Timestamp};
 
 use crate::{
     Core,
@@ -63,8 +63,9 @@ impl Core {
         for assignment in changed {
             touched.insert(assignment.replica);
             match self.replicas.get_mut(&assignment.replica) {
-                // A replica's template never changes. Nor do its volumes, except for heirs.
+                // A replica's volumes never change, except for heirs.
                 Some(replica) => {
+                    MemberStart::follow(&mut replica.record.assignment.template, &assignment.template);
                     replica.record.dropped = false;
                     replica.record.listed_revision = assignment.revision;
                     replica.record.set_desired(assignment.desired);

@@ -4,12 +4,12 @@
 //! last backup, which loses writes. So it has to ask for that, and its replica must have stopped at the end of its lease.
 
 use model::{
-    BackupSubject, Millis, NodeId, OnPartition, Replica, ServiceKey, Settings, Slot, Timestamp, Volume,
-    VolumeKey,
+    BackupSubject, Millis, Node, NodeId, OnPartition, Replica, Scheduling, ServiceKey, Settings, Slot,
+    Timestamp, Volume, VolumeKey,
 };
 use store::ReportedCopies;
 
-use crate::{Recovery, members::is_ready};
+use crate::{Recovery, members::ready_members};
 
 #[derive(Clone, Debug)]
 pub enum Remedy<'a> {
@@ -50,7 +50,10 @@ pub enum Obstacle {
 /// Returns the time from which a volume is replaced. `None` if its node is up, or if its users wait for that node.
 pub fn due_at(ReportedCopies { state, observed }: ReportedCopies<'_>, volume: &Volume) -> Option<Timestamp> {
     let node = volume.current.node;
+    let is_drained = |node: &Node| matches!(node.scheduling, Scheduling::Draining { .. });
     let down_since = match state.node(node) {
+        // Somebody is working on this host, and has not chosen to lose writes for that.
+        Some(known) if is_drained(known) && state.membership(&volume.key).is_none() => return None,
         Some(known) => Some(known.down_since?),
         None => None,
     };
@@ -85,8 +88,7 @@ pub fn node_for_empty(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<No
     let others =
         Vec::from_iter((1..=service.wanted()).filter_map(Slot::new).filter(|slot| *slot != key.slot));
     others.first().ok_or(Obstacle::Alone)?;
-    let has_ready =
-        |slot: &Slot| state.replicas_of(&service.key).any(|it| it.slot == *slot && is_ready(cluster, it));
+    let has_ready = |slot: &Slot| ready_members(cluster, service).any(|member| member.slot == *slot);
     if let Some(slot) = others.into_iter().find(|slot| !has_ready(slot)) {
         return Err(Obstacle::Unready(slot));
     }

@@ -1,41 +1,78 @@
-//! Chooses the member whose volumes a backup reads.
+//! Says which member has all the data of its group, also while none is running, and which one a backup reads.
 
-use model::{Desired, MemberStart, Replica, Slot, VolumeKey};
+use model::{Desired, MemberStart, Replica, Service, Slot, Volume, VolumeKey};
 use store::ReportedCopies;
 
 /// Whether a member is known to work with the current copies of its volumes.
-pub fn is_ready(ReportedCopies { state, observed }: ReportedCopies<'_>, member: &Replica) -> bool {
+fn is_ready(ReportedCopies { state, observed }: ReportedCopies<'_>, member: &Replica) -> bool {
     member.fills_slot()
         && member.node.is_some_and(|node| observed.is_ready(node))
         && observed.replica(member.id).is_some_and(|seen| seen.ready_since.is_some())
-        && !state.has_other_copy(member, |key| Some(state.volumes().get(key)?.current.id))
+        && !state.has_replaced_copy(member)
 }
 
-/// Returns the slot to read for a fully replicated volume: that of the primary, or else of a ready member. While none is
-/// ready, it is the one whose copy has been in use longest, because a younger one may not be filled yet. `None` while the
-/// reports of members are missing.
+/// Returns the slot that has all the data of a volume's group, or was the last one known to have it.
+pub fn latest_slot(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Option<Slot> {
+    let running = cluster.state.mounting_services(key).find_map(|service| leading_member(cluster, service));
+    let volumes = cluster.state.member_volumes(key);
+    let stored = volumes.iter().find(|volume| start_of(volume) != MemberStart::Join);
+    running.or(stored.map(|volume| volume.key.slot))
+}
+
+/// Returns a volume of the member that has to be stored as [`MemberStart::Leading`]. `None` if nothing has to change.
+pub fn new_lead(cluster: ReportedCopies<'_>, service: &Service) -> Option<VolumeKey> {
+    let slot = leading_member(cluster, service)?;
+    let own = cluster.state.own_volumes(service).into_iter().find(|volume| volume.key.slot == slot)?;
+    let volumes = cluster.state.member_volumes(&own.key);
+    // The single replica that a founder replaces has the same volumes. Others may be ready before the founder has started.
+    let ready = Vec::from_iter(ready_members(cluster, service).filter(|it| it.revision == service.revision));
+    let mut founders = volumes.iter().filter(|volume| start_of(volume).is_founder());
+    let is_founded =
+        founders.all(|founder| ready.len() > 1 && ready.iter().any(|it| it.slot == founder.key.slot));
+    let wanted =
+        |volume: &Volume| if volume.key.slot == slot { MemberStart::Leading } else { MemberStart::Join };
+    (is_founded && volumes.iter().any(|volume| start_of(volume) != wanted(volume))).then(|| own.key.clone())
+}
+
+/// Returns the slot to read for a fully replicated volume: that of the primary, of a ready member, or else the last one that
+/// had all the data. `None` while the reports of members are missing.
 pub(crate) fn backup_source(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Option<Slot> {
     let ReportedCopies { state, observed } = cluster;
-    let service = state.mounting_services(key).next();
-    let members = Vec::from_iter(service.into_iter().flat_map(|service| state.replicas_of(&service.key)));
-    let is_primary = |member: &Replica| observed.replica(member.id).is_some_and(|seen| seen.is_primary);
-    let ready = members.iter().filter(|member| is_ready(cluster, member));
-    if let Some(best) = ready.min_by_key(|member| (!is_primary(member), member.slot)) {
-        return Some(best.slot);
+    if let Some(service) = state.mounting_services(key).next() {
+        let any = || ready_members(cluster, service).map(|member| member.slot).min();
+        if let Some(slot) = leading_member(cluster, service).or_else(any) {
+            return Some(slot);
+        }
+        let is_unknown = |member: &Replica| {
+            member.desired == Desired::Running
+                && state.is_on_live_node(member)
+                && observed.replica(member.id).is_none()
+        };
+        if state.replicas_of(&service.key).any(|member| is_unknown(member)) {
+            return None;
+        }
     }
-    let is_unknown = |member: &Replica| {
-        let is_up =
-            member.node.and_then(|node| state.node(node)).is_some_and(|node| node.down_since.is_none());
-        member.desired == Desired::Running && is_up && observed.replica(member.id).is_none()
-    };
-    if members.iter().any(|member| is_unknown(member)) {
-        return None;
-    }
-    let slots = service.map(|service| service.wanted()).filter(|wanted| *wanted > 0).unwrap_or(u32::MAX);
-    let all = state.member_volumes(key);
-    let candidates =
-        all.iter().filter(|volume| volume.key.name == key.name && volume.key.slot.get() <= slots);
-    let oldest = candidates
-        .min_by_key(|it| (it.membership.is_some_and(|own| own.start == MemberStart::Join), it.generation))?;
-    Some(oldest.key.slot)
+    // If that member has just been emptied, all others were ready. The youngest copy may not be filled yet.
+    let oldest = || Some(state.member_volumes(key).iter().min_by_key(|volume| volume.generation)?.key.slot);
+    latest_slot(cluster, key).or_else(oldest)
+}
+
+/// Returns the slot of the ready primary. In a service without that role, any ready member has all the data.
+fn leading_member(cluster: ReportedCopies<'_>, service: &Service) -> Option<Slot> {
+    let has_role = service.spec.template.main.health.primary.is_some();
+    let is_primary =
+        |member: &Replica| cluster.observed.replica(member.id).is_some_and(|seen| seen.is_primary);
+    let candidates = ready_members(cluster, service).filter(|member| !has_role || is_primary(member));
+    Some(candidates.min_by_key(|member| (!is_primary(member), member.slot))?.slot)
+}
+
+pub fn ready_members<'a>(
+    cluster: ReportedCopies<'a>,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Replica> {
+    cluster.state.replicas_of(&service.key).map(|member| &**member).filter(move |it| is_ready(cluster, it))
+}
+
+fn start_of(volume: &Volume) -> MemberStart {
+    volume.membership.map_or(MemberStart::Join, |own| own.start)
 }

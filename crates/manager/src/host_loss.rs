@@ -10,8 +10,8 @@ use std::{
 };
 
 use model::{
-    Member, MemberId, MemberPart, Millis, Name, NodeId, Route, ServiceKey, Slot, Timestamp, Volume,
-    VolumeKey, listing::first_few, waiting::roughly,
+    Member, MemberId, MemberPart, Millis, Name, NodeId, Route, ServiceKey, Timestamp, Volume,
+    listing::first_few, waiting::roughly,
 };
 use store::State;
 
@@ -157,9 +157,7 @@ fn foreign_records(state: &State, node: NodeId) -> Option<Cost> {
 
 fn data(state: &State, volume: &Volume, wall: Timestamp) -> Cost {
     let key = &volume.key;
-    // The backups of all members have the name of the first one's volume.
-    let saved =
-        &if state.is_mirror(key) { VolumeKey { slot: Slot::FIRST, ..key.clone() } } else { key.clone() };
+    let saved = &state.backed_up_as(key);
     let last = state.backups().of_volume(saved).and_then(|record| record.last.as_ref());
     let backup_age = last.map(|backup| wall.since(backup.at));
     let (weight, lost, remedy) = match backup_age {

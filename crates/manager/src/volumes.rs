@@ -72,6 +72,7 @@ impl<C: Codec> Manager<C> {
         }
         self.move_from_draining_nodes(now);
         self.gather_written(now);
+        self.note_leading_members(now);
         self.replace_lost_volumes(now);
         self.leader.are_volumes_dirty = true;
     }

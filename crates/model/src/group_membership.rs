@@ -2,6 +2,8 @@
 //!
 //! `store/src/apply/members.rs` makes all changes.
 
+use std::sync::Arc;
+
 use crate::{EnvValue, GroupId, ReplicaTemplate, Replication};
 
 /// The facts about one copy of a member's volume. They outlive the service.
@@ -20,8 +22,39 @@ pub enum MemberStart {
     First,
     /// The volume has restored data, from which the group continues.
     Restored,
+    /// For the member, the same as `Join`. It is the last one that was known to have all the data.
+    Leading,
     /// An empty volume has to be filled by the other members.
     Join,
+}
+
+impl MemberStart {
+    const VARIABLE: &str = "WHARF_START";
+
+    pub fn is_founder(self) -> bool {
+        matches!(self, MemberStart::First | MemberStart::Restored)
+    }
+
+    /// Takes over the only change that the template of an existing replica can have: a founder has become an ordinary
+    /// member.
+    pub fn follow(template: &mut Arc<ReplicaTemplate>, later: &ReplicaTemplate) {
+        let was_founder = MemberStart::First.is_in(template) || MemberStart::Restored.is_in(template);
+        if was_founder && MemberStart::Join.is_in(later) {
+            set_variable(Arc::make_mut(template), MemberStart::VARIABLE, MemberStart::Join.as_str());
+        }
+    }
+
+    fn is_in(self, template: &ReplicaTemplate) -> bool {
+        matches!(template.main.env.get(MemberStart::VARIABLE), Some(EnvValue::Text(text)) if text == self.as_str())
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            MemberStart::First => "first",
+            MemberStart::Restored => "restored",
+            MemberStart::Leading | MemberStart::Join => "join",
+        }
+    }
 }
 
 impl GroupMembership {
@@ -31,14 +64,13 @@ impl GroupMembership {
 
     /// Sets `WHARF_START` and `WHARF_GROUP` in all containers.
     pub fn set_variables(self, template: &mut ReplicaTemplate) {
-        let start = match self.start {
-            MemberStart::First => "first",
-            MemberStart::Restored => "restored",
-            MemberStart::Join => "join",
-        };
-        for container in template.containers_mut() {
-            container.env.insert("WHARF_START".to_owned(), EnvValue::Text(start.to_owned()));
-            container.env.insert("WHARF_GROUP".to_owned(), EnvValue::Text(self.group.to_string()));
-        }
+        set_variable(template, MemberStart::VARIABLE, self.start.as_str());
+        set_variable(template, "WHARF_GROUP", &self.group.to_string());
+    }
+}
+
+fn set_variable(template: &mut ReplicaTemplate, name: &str, value: &str) {
+    for container in template.containers_mut() {
+        container.env.insert(name.to_owned(), EnvValue::Text(value.to_owned()));
     }
 }

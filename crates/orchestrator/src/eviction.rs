@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 use model::{
     Desired, Millis, NodeId, OnPartition, Replica, ReplicaId, Scheduling, Service, Settings, StopReason,
-    Timestamp, TransferPurpose, VolumeKey,
+    Timestamp, TransferPurpose,
 };
 use store::{Observations, ReportedCopies, State};
 
@@ -30,8 +30,8 @@ use crate::{draft::Draft, members, slot_replica::SlotReplica};
 pub(crate) enum Eviction {
     /// The replica may stay.
     NotNeeded,
-    /// The node is drained. The replica stops once it is replaced, and at the deadline unless it is a member
-    /// whose turn has not come.
+    /// The node is drained. The replica stops once it is replaced, or at the deadline. A member of a group waits for its
+    /// turn, also past the deadline.
     Drained { node: NodeId, deadline: Option<Timestamp> },
     /// The node violates a placement rule of the service. The replica stops once it is replaced.
     Misplaced { node: NodeId },
@@ -188,8 +188,7 @@ impl Eviction {
 
 /// Whether a newer copy of one of the replica's volumes exists, or a user has adopted another copy while it runs.
 fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> bool {
-    let current = |volume: &VolumeKey| state.volumes().get(volume).map(|known| known.current.id);
-    replica.desired == Desired::Running && state.has_other_copy(replica, current)
+    replica.desired == Desired::Running && state.has_replaced_copy(replica)
         || ReportedCopies { state, observed }.is_outdated(replica)
 }
 

@@ -165,7 +165,7 @@ impl TryFrom<change::ServiceSlot> for TransferKey {
 
 table::enums! {
     TransferPurpose as transfer::Purpose { Move, Snapshot, Restore }
-    MemberStart { First, Restored, Join }
+    MemberStart { First, Restored, Leading, Join }
 }
 
 table::oneofs! {
@@ -185,6 +185,7 @@ table::oneofs! {
         } => Restore(change::Restore) in "restore",
         Remove { volume: message } => Remove in "remove",
         Empty { volume: required, node: newtype(NodeId) } => Empty(change::Empty) in "empty",
+        Lead { volume: message } => Lead in "lead",
         Retire { volume: message } => Retire in "retire",
         Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(change::Copies),
         Forget { copies as ids: each(newtype(CopyId)) } => Forget(change::CopyIds),

@@ -51,6 +51,11 @@ impl State {
         key.slot != Slot::FIRST && self.is_fully_replicated(key)
     }
 
+    /// Returns the volume whose name the backups of this one have.
+    pub fn backed_up_as(&self, key: &VolumeKey) -> VolumeKey {
+        VolumeKey { slot: if self.is_mirror(key) { Slot::FIRST } else { key.slot }, ..key.clone() }
+    }
+
     /// Returns the volumes that are backed up and restored for this one: those of its group, or else itself.
     pub fn backed_up_with(&self, key: &VolumeKey) -> Vec<VolumeKey> {
         if self.membership(key).is_none() {

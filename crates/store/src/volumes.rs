@@ -41,6 +41,8 @@ pub enum VolumeChange {
     Retire { volume: VolumeKey },
     /// Gives all volumes of the member with this one empty copies on a node.
     Empty { volume: VolumeKey, node: NodeId },
+    /// Makes the member with this volume [`model::MemberStart::Leading`], and lets all others of its group join.
+    Lead { volume: VolumeKey },
     /// Has nodes delete copies that no replica uses.
     Discard { copies: Vec<VolumeCopy> },
     /// Forgets copies that their nodes have deleted, or must not delete any more.
@@ -67,7 +69,7 @@ impl VolumeChange {
             | VolumeChange::Discard { .. }
             | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
             VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
-            VolumeChange::Empty { .. } => FeatureLevel::FAILOVER,
+            VolumeChange::Empty { .. } | VolumeChange::Lead { .. } => FeatureLevel::FAILOVER,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
         }
     }
@@ -247,6 +249,16 @@ impl State {
             let volume = revision.template.volume_key(&replica.service, replica.slot, name);
             expected(&volume).is_some_and(|expected| expected != *id) && !self.is_provisional(replica, name)
         })
+    }
+
+    /// Whether a replica has a copy that is not the current one of its volume.
+    pub fn has_replaced_copy(&self, replica: &Replica) -> bool {
+        self.has_other_copy(replica, |key| Some(self.volumes.get(key)?.current.id))
+    }
+
+    /// Whether a replica has a node that does not count as down.
+    pub fn is_on_live_node(&self, replica: &Replica) -> bool {
+        replica.node.and_then(|node| self.node(node)).is_some_and(|node| node.down_since.is_none())
     }
 
     /// Whether a replica may start on a node with its data although the node is cordoned or drained: its predecessor was

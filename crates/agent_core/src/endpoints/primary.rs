@@ -1,8 +1,7 @@
-//! The one replica to which a service with [`model::Health::primary`] leads.
+//! Leads the name of a service with [`model::Health::primary`] to the one replica that passes this check.
 //!
-//! The replicas say who the primary is. If several claim the role, the leader names the latest claim
-//! ([`model::ListedService::primary`]). A primary that is not ready, or whose node does not answer, keeps its connections
-//! but gets no new ones. These wait, and never go to another replica with the check.
+//! If several pass, the leader names the one that began last ([`model::ListedService::primary`]). While the primary is not
+//! ready, or its node does not answer, its connections stay open and new ones wait. They never go to a standby.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use data_planner::losses;
+use data_planner::{losses, members::ready_members};
 use model::{
     Millis, Mode, NodeId, OnPartition, Replica, Replication, RolloutPhase, Service, ServiceKey, Unplaceable,
     VolumeKey, waiting::roughly,
@@ -205,11 +205,8 @@ impl<'a> Loss<'a> {
     /// Counts the slots with a ready replica on another node.
     fn slots_left(&self, service: &Service) -> u32 {
         let View { state, observed, .. } = self.view;
-        let left = state.replicas_of(&service.key).filter(|replica| {
-            replica.fills_slot()
-                && replica.node.is_some_and(|node| Some(node) != self.node && observed.is_ready(node))
-                && observed.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some())
-        });
+        let ready = ready_members(ReportedCopies { state, observed }, service);
+        let left = ready.filter(|replica| replica.node != self.node);
         BTreeSet::from_iter(left.map(|replica| replica.slot)).len() as u32
     }
 }

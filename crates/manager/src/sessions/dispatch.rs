@@ -13,8 +13,9 @@ use std::{
 
 use consensus::Index;
 use model::{
-    Assignment, CheckTimings, ContainerFiles, Desired, Dispatch, Instruction, NodeId, Replica, ReplicaId,
-    RestartWhen, Restriction, RevisionStatus, RolloutPhase, Service, Timestamp, UpdateOrder, VolumeUse,
+    Assignment, CheckTimings, ContainerFiles, Desired, Dispatch, Instruction, MemberStart, NodeId, Replica,
+    ReplicaId, RestartWhen, Restriction, RevisionStatus, RolloutPhase, Service, Timestamp, UpdateOrder,
+    VolumeUse,
 };
 use store::State;
 
@@ -29,6 +30,7 @@ pub(super) struct Wanted {
     desired: Desired,
     instruction: Instruction,
     keeps_files: bool,
+    start: Option<MemberStart>,
 }
 
 impl<C: Codec> Manager<C> {
@@ -90,6 +92,7 @@ impl<C: Codec> Manager<C> {
         let service = self.state.service(&replica.service).filter(|_| replica.run.is_none());
         Wanted {
             keeps_files: service.is_some_and(|service| service.spec.container_files == ContainerFiles::Keep),
+            start: self.state.membership_of(replica).map(|membership| membership.start),
             desired: self.desired_on_node(now, replica, sent.map(|sent| sent.desired)),
             instruction: self.instruction_on_node(now, replica, sent.map(|sent| sent.instruction)),
         }
@@ -149,7 +152,7 @@ impl Session {
 fn assignment(
     state: &State,
     id: ReplicaId,
-    Wanted { desired, instruction, keeps_files }: Wanted,
+    Wanted { desired, instruction, keeps_files, start: _ }: Wanted,
     restrictions: &Restrictions,
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;

@@ -3,15 +3,24 @@
 
 use data_planner::{
     losses::{self, Remedy},
-    members::is_ready,
+    members::{latest_slot, new_lead, ready_members},
 };
-use model::{Replica, Replication, RestoreCause, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
+use model::{Replica, RestoreCause, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
 use store::{BackupChange, Command, ReportedCopies, State, VolumeChange};
 
 use super::explain_conflict;
 use crate::{Codec, Manager, RequestError, proposals::Origin};
 
 impl<C: Codec> Manager<C> {
+    /// Stores which member of each group has all the data, because nobody can say that once they have stopped.
+    pub(super) fn note_leading_members(&mut self, now: Timestamp) {
+        let cluster = self.proposed_copies();
+        let groups = cluster.state.services().filter(|service| service.spec.has_members());
+        for volume in Vec::from_iter(groups.filter_map(|service| new_lead(cluster, service))) {
+            self.change_volumes(now, VolumeChange::Lead { volume });
+        }
+    }
+
     /// Replaces the volumes whose nodes have been lost for long enough.
     pub(super) fn replace_lost_volumes(&mut self, now: Timestamp) {
         for key in self.proposed_state().clone().volumes().iter().map(|volume| &volume.key) {
@@ -63,12 +72,7 @@ pub(super) fn awaited_member(copies: ReportedCopies<'_>, replica: &Replica) -> O
             return Some(conflict);
         }
     }
-    let reachable = || {
-        let is_up = |member: &Replica| {
-            member.node.and_then(|id| state.node(id)).is_some_and(|it| it.down_since.is_none())
-        };
-        state.replicas_of(&service.key).filter(move |member| is_up(member))
-    };
+    let reachable = || state.replicas_of(&service.key).filter(|member| state.is_on_live_node(member));
     let stopping = reachable().find(|member| {
         member.stop_reason == Some(StopReason::VolumesCopied)
             && !observed.replica(member.id).is_some_and(|seen| seen.has_ended())
@@ -83,28 +87,31 @@ pub(crate) fn check_remaining(
     after: &State,
     key: &ServiceKey,
 ) -> Result<(), RequestError> {
-    let old = before.state.service(key).filter(|old| old.spec.replication == Replication::Full);
-    let Some((old, new)) = old.zip(after.service(key)) else { return Ok(()) };
+    let Some(new) = after.service(key) else { return Ok(()) };
+    let old = before.state.service(key);
     let remaining = if new.spec.has_members() { new.wanted() } else { new.wanted().min(1) };
-    let ready = || before.state.replicas_of(key).filter(|member| is_ready(before, member));
-    // Without members, nothing promotes a standby.
-    let is_primary = |member: &&std::sync::Arc<Replica>| {
-        before.observed.replica(member.id).is_some_and(|it| it.is_primary)
+    let keeps_all = new.spec.has_members() && old.is_some_and(|old| (1..=remaining).contains(&old.wanted()));
+    if remaining == 0 || keeps_all {
+        return Ok(());
+    }
+    let names = after.target_template(new).into_iter().flat_map(|template| template.volumes());
+    let mut volumes = names.map(|name| VolumeKey::of_slot(key, Slot::FIRST, name));
+    let Some(first) = volumes.find(|volume| before.state.is_fully_replicated(volume)) else { return Ok(()) };
+    let Some(slot) = latest_slot(before, &first).filter(|slot| slot.get() > remaining) else { return Ok(()) };
+    let ready = Vec::from_iter(old.into_iter().flat_map(|old| ready_members(before, old)));
+    let reason = match (ready.iter().any(|member| member.slot.get() <= remaining), ready.is_empty()) {
+        // The remaining members choose a primary.
+        (true, _) if new.spec.has_members() => return Ok(()),
+        (true, _) => format!("is a standby; hand the role of the primary over from member {slot} first"),
+        (false, false) => format!(
+            "is not ready and may lack writes that member {slot} has; wait for it, or have it filled again with \
+             `wharf volume empty`"
+        ),
+        (false, true) => format!(
+            "may lack writes that member {slot} has; run all members first, or give these writes up with \
+             `wharf volume rm {}`",
+            VolumeKey { slot, ..first }
+        ),
     };
-    let primary = ready().filter(is_primary).map(|member| member.slot).max();
-    if let Some(slot) = primary.filter(|slot| !new.spec.has_members() && remaining == 1 && slot.get() > 1) {
-        return Err(RequestError::VolumeInUse(format!(
-            "{key} would continue with the data of member 1, which is a standby; hand the role of the primary over \
-             from member {slot} first"
-        )));
-    }
-    match ready().map(|member| member.slot).min() {
-        Some(slot) if (1..old.wanted()).contains(&remaining) && slot.get() > remaining => {
-            Err(RequestError::VolumeInUse(format!(
-                "{key} would continue with the data of member 1, which is not ready and may lack writes that member \
-                 {slot} has; wait for it, or have it filled again with `wharf volume empty`"
-            )))
-        }
-        Some(_) | None => Ok(()),
-    }
+    Err(RequestError::VolumeInUse(format!("{key} would continue with the data of member 1, which {reason}")))
 }

@@ -29,6 +29,8 @@ pub(crate) struct Agent {
     pub(crate) level: FeatureLevel,
     pub(crate) platform: model::Platform,
     pub(crate) assigned: BTreeMap<ReplicaId, Assignment>,
+    /// The first assignment of each replica.
+    pub(crate) began: BTreeMap<ReplicaId, Assignment>,
     pub(crate) seen: BTreeMap<ReplicaId, Observed>,
     pub(crate) volumes: NodeVolumes,
     sequence: u64,
@@ -65,6 +67,7 @@ impl Agent {
             level: FeatureLevel::FIRST,
             platform: model::Platform::default(),
             assigned: BTreeMap::new(),
+            began: BTreeMap::new(),
             seen: BTreeMap::new(),
             volumes: NodeVolumes::default(),
             sequence: 0,
@@ -116,6 +119,9 @@ impl Agent {
                 self.assigned.extend(changed.into_iter().map(|one| (one.replica, one)));
                 removed.iter().for_each(|id| drop(self.assigned.remove(id)));
             }
+        }
+        for (id, one) in &self.assigned {
+            self.began.entry(*id).or_insert_with(|| one.clone());
         }
         // Replicas without an assignment are removed.
         let Agent { assigned, seen, .. } = self;

@@ -3690,7 +3690,7 @@ pub struct VolumeChange {
     pub at_unix_ms: u64,
     #[prost(
         oneof = "volume_change::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14"
     )]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
@@ -3784,6 +3784,9 @@ pub mod volume_change {
         /// Gives all volumes of a member empty copies. Since feature level 23.
         #[prost(message, tag = "13")]
         Empty(Empty),
+        /// Notes that the group of this volume is founded, and that its member has all the data.
+        #[prost(message, tag = "14")]
+        Lead(super::VolumeKey),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.
@@ -4185,6 +4188,8 @@ pub enum MemberStart {
     First = 1,
     Restored = 2,
     Join = 3,
+    /// Like `JOIN`, for the last member that was known to have all the data.
+    Leading = 4,
 }
 impl MemberStart {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -4197,6 +4202,7 @@ impl MemberStart {
             Self::First => "MEMBER_START_FIRST",
             Self::Restored => "MEMBER_START_RESTORED",
             Self::Join => "MEMBER_START_JOIN",
+            Self::Leading => "MEMBER_START_LEADING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4206,6 +4212,7 @@ impl MemberStart {
             "MEMBER_START_FIRST" => Some(Self::First),
             "MEMBER_START_RESTORED" => Some(Self::Restored),
             "MEMBER_START_JOIN" => Some(Self::Join),
+            "MEMBER_START_LEADING" => Some(Self::Leading),
             _ => None,
         }
     }

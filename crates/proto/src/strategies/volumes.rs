@@ -58,7 +58,8 @@ pub(super) fn inventory() -> impl Strategy<Value = VolumeInventory> {
 
 fn membership(CopyId(pick): CopyId) -> Option<model::GroupMembership> {
     use model::{MemberStart, Replication};
-    let start = *[MemberStart::First, MemberStart::Restored, MemberStart::Join].get((pick % 4) as usize)?;
+    let starts = [MemberStart::First, MemberStart::Restored, MemberStart::Leading, MemberStart::Join];
+    let start = *starts.get((pick % 5) as usize)?;
     let replication = if pick % 3 == 0 { Replication::Partial } else { Replication::Full };
     Some(model::GroupMembership { group: model::GroupId(pick), start, replication })
 }
@@ -130,6 +131,7 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),
         volume_key().prop_map(|volume| VolumeChange::Retire { volume }),
+        volume_key().prop_map(|volume| VolumeChange::Lead { volume }),
         (volume_key(), node_id()).prop_map(|(volume, node)| VolumeChange::Empty { volume, node }),
         vec(copy(), 0..3).prop_map(|copies| VolumeChange::Discard { copies }),
         ids().prop_map(|copies| VolumeChange::Forget { copies }),

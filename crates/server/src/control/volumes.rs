@@ -6,7 +6,7 @@ mod restore;
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, View, VolumeRequest, explain_conflict};
-use model::{CopyId, CopyRole, Name, NodeId, Slot, TransferPhase, Volume, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyRole, Name, NodeId, TransferPhase, Volume, VolumeCopy, VolumeKey};
 use proto::{
     v1::{self, change_volume_request::Change},
     volumes::progress_to_wire,
@@ -199,7 +199,6 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
     });
     let mounting: Vec<String> =
         view.state.mounting_services(&volume.key).map(|one| one.key.name.to_string()).collect();
-    let slot = if view.state.is_mirror(&volume.key) { Slot::FIRST } else { volume.key.slot };
     v1::VolumeStatus {
         volume: Some(
             (&Volume { membership: view.state.membership(&volume.key), ..Volume::clone(volume) }).into(),
@@ -220,7 +219,7 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
         backed_up_at_unix_ms: view
             .state
             .backups()
-            .of_volume(&VolumeKey { slot, ..volume.key.clone() })
+            .of_volume(&view.state.backed_up_as(&volume.key))
             .and_then(|it| Some(it.last.as_ref()?.at.0)),
         expires_at_unix_ms: view
             .state
@@ -244,8 +243,8 @@ fn unknown_status(view: &View, unknown: &UnknownCopy) -> v1::UnknownCopy {
 pub(super) fn has_earlier_member(View { state, observed, .. }: &View, key: &VolumeKey) -> bool {
     let users = state.mounting_services(key).filter(|service| service.spec.has_members());
     users.flat_map(|service| state.replicas_of(&service.key)).any(|member| {
-        member.node.and_then(|node| state.node(node)).is_some_and(|node| node.down_since.is_none())
-            && state.has_other_copy(member, |key| Some(state.volumes().get(key)?.current.id))
+        state.is_on_live_node(member)
+            && state.has_replaced_copy(member)
             && !observed.replica(member.id).is_some_and(|seen| seen.has_ended())
     })
 }

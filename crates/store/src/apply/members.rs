@@ -1,7 +1,7 @@
 //! Changes of the volumes of members. All of them give a slot another copy and keep the earlier one.
 //!
 //! - All volumes of a service have one group. A restore or an adoption that brings another one restarts all members.
-//! - Only slot 1 of a new group is `First`, and an empty copy never inherits that.
+//! - Only slot 1 of a new group is `First`, until another member works with it. An empty copy never inherits that.
 //! - The volumes of slot 1 are never dropped here, because they name the backups of the group.
 //!
 //! Start at [`State::enrol_volumes`] and [`State::restart_group`].
@@ -52,6 +52,18 @@ impl State {
             let of_founder = (founds && volume.key.slot == Slot::FIRST).then_some(MemberStart::First);
             let start = start_of(volume).or(of_slot).or(of_founder).unwrap_or(MemberStart::Join);
             self.set_membership(&volume.key, Some(joining.with_start(start)));
+        }
+        changes
+    }
+
+    /// Notes that the member with a volume has all the data. No member founds the group after this: one whose node loses
+    /// its directories copies the data of the others.
+    pub(super) fn lead_group(&mut self, key: &VolumeKey) -> Changes {
+        let mut changes = Changes::default();
+        for volume in self.member_volumes(key) {
+            let start = if volume.key.slot == key.slot { MemberStart::Leading } else { MemberStart::Join };
+            self.set_membership(&volume.key, volume.membership.map(|own| own.with_start(start)));
+            changes.nodes.insert(volume.current.node);
         }
         changes
     }

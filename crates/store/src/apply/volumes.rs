@@ -41,6 +41,7 @@ impl State {
                 self.retire_volume(&volume, at)
             }
             VolumeChange::Empty { volume, node } => self.empty_member(&volume, node, at),
+            VolumeChange::Lead { volume } => self.lead_group(&volume),
             VolumeChange::ShiftTime { from } => {
                 self.shift_deadlines(from, at);
                 Changes::default()

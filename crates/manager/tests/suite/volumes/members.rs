@@ -26,11 +26,13 @@ impl Test {
         test
     }
 
-    /// Returns a variable of each member that a connected node has to run, ordered by slot.
+    /// Returns the first value of a variable in each member that a connected node has to run, ordered by slot.
     fn variables(&self, name: &str) -> Vec<String> {
         let connected = self.script.cluster.agents.values().filter(|agent| agent.session.is_some());
-        let running =
-            connected.flat_map(|agent| agent.assigned.values()).filter(|it| it.desired == Desired::Running);
+        let running = connected.flat_map(|agent| {
+            let running = agent.assigned.values().filter(|it| it.desired == Desired::Running);
+            running.map(|it| &agent.began[&it.replica])
+        });
         let mut all = Vec::from_iter(running.map(|member| match member.template.main.env.get(name) {
             Some(EnvValue::Text(text)) => (member.slot, text.clone()),
             _ => (member.slot, "-".to_owned()),
@@ -90,10 +92,22 @@ fn variables_survive_updates_scaling_to_zero_and_the_deletion_of_the_service() {
         test.settle();
         assert_eq!(
             (test.starts().as_str(), test.group(), test.all_copies()),
-            ("first join join", group.clone(), copies),
+            ("join join join", group.clone(), copies),
             "{steps}"
         );
     }
+}
+
+#[test]
+fn the_node_of_the_founder_learns_that_the_group_is_founded_once_other_members_work() {
+    let mut test = Test::without_service();
+    for (replicas, expected) in [("replicas=1", "first"), ("replicas=3", "join")] {
+        test.run(&FULL.replace("replicas=3", replicas));
+        test.settle();
+        let founder = test.script.cluster.agents[&test.copy(1).node].assigned.values().next().unwrap();
+        assert_eq!(founder.template.main.env["WHARF_START"], EnvValue::Text(expected.to_owned()));
+    }
+    assert_eq!(test.starts(), "first join join");
 }
 
 #[test]
@@ -128,7 +142,7 @@ fn deleting_all_volumes_founds_a_new_group_until_one_is_adopted() {
         test.settle();
         assert_eq!(
             (test.starts().as_str(), test.group(), test.all_copies()),
-            ("first join join", group, copies)
+            ("join join join", group, copies)
         );
     }
 }
@@ -173,6 +187,20 @@ fn refuses_the_way_back_while_member_one_is_a_standby() {
     test.script.line("apply #90 db volume=data", "apply");
     assert_contains(&test.run("tick"), "member 1, which is a standby");
     assert_eq!(test.starts(), "first join join");
+}
+
+#[test]
+fn refuses_the_way_back_after_a_stop_if_another_member_was_the_last_primary() {
+    for stop in ["scale # db 0", "delete # db"] {
+        let mut test = Test::with_members(FULL);
+        test.tell(2, "promotes", "");
+        test.settle();
+        test.run(stop);
+        test.settle();
+        test.script.line("apply #90 db volume=data", "apply");
+        assert_contains(&test.run("tick"), "may lack writes that member 2 has; run all members first");
+        assert_eq!(test.starts(), "");
+    }
 }
 
 #[test]
@@ -246,7 +274,7 @@ fn a_restore_stops_all_members_first_and_an_adoption_takes_it_back() {
 
     test.ask(VolumeRequest::Adopt { volume: slot(3), copy: Some(old[2].id) });
     test.settle();
-    assert_eq!((test.starts().as_str(), test.group(), test.all_copies()), ("first join join", group, old));
+    assert_eq!((test.starts().as_str(), test.group(), test.all_copies()), ("join join join", group, old));
 }
 
 #[test]
@@ -265,7 +293,7 @@ fn backs_up_the_primary_or_a_ready_member_under_the_name_of_slot_one() {
     test.ask(VolumeRequest::Empty { volume: slot(1) });
     test.run("scale # db 0");
     test.settle();
-    assert_eq!(read(&test), test.copy(2), "slot 1 may not have been filled");
+    assert_eq!(read(&test), test.copy(3), "the others may lack writes of the last primary");
 }
 
 #[test]

@@ -60,6 +60,16 @@ fn all_volumes_of_the_replica_return_with_the_newer_data() {
 }
 
 #[test]
+fn waits_for_a_node_that_is_drained_for_maintenance() {
+    let mut test = backed_up("partition=stop recover=10s");
+    test.run("drain # n1");
+    test.lose(1, 100);
+    assert!(!is_ordered(&test));
+    test.run("uncordon # n1; advance 15s");
+    assert!(is_ordered(&test));
+}
+
+#[test]
 fn waits_for_the_end_of_the_lease() {
     let mut test = backed_up("partition=stop recover=0s");
     test.run("bye n1");
