@@ -3,9 +3,13 @@
 set -euo pipefail
 umask 077
 data=/var/lib/garage
+# It gets a file for each other member that has connected to this one.
+met=/tmp/met
 
 # A member is ready when it has copied the data of the others, reaches a quorum, and the access key may use the bucket.
 if [ "${1-}" = ready ]; then
+    # Otherwise an update would stop a second member before the third can use this one. A lost member gets half a minute.
+    [ "$(find $met -type f | wc -l)" = 2 ] || [ "$(find /etc/garage.toml -mmin +0.5)" ] || exit
     [ ! -e $data/empty ] && garage json-api GetClusterHealth | grep -E '"status": "(healthy|degraded)"' &&
         garage bucket info "$BUCKET" | grep "RWO *$ACCESS_KEY_ID"
     exit
@@ -22,7 +26,8 @@ id() {
 address() { echo "$(id "$1")@$WHARF_SERVICE-$1:3901"; }
 retry() { until "$@"; do sleep 2; done; }
 
-mkdir -p $data/meta
+rm -rf $met
+mkdir -p $met $data/meta
 [ -e $data/meta/db.sqlite ] || touch $data/empty
 id "$WHARF_SLOT" | bytes >$data/meta/node_key.pub
 secret "slot $WHARF_SLOT" | bytes | cat - $data/meta/node_key.pub >$data/meta/node_key
@@ -36,6 +41,8 @@ metadata_fsync = true
 data_fsync = true
 rpc_bind_addr = "0.0.0.0:3901"
 rpc_secret = "$(secret rpc)"
+# A call can hang while its member stops. Garage then asks the third one, but by default only after five minutes.
+rpc_timeout_msec = 10000
 bootstrap_peers = ["$(address 1)", "$(address 2)", "$(address 3)"]
 [s3_api]
 api_bind_addr = "0.0.0.0:3900"
@@ -72,9 +79,14 @@ fill() {
     retry has_blocks
     rm $data/empty
 }
+# Garage needs a connection in each direction, and is slow to open the second one by itself.
+meet() {
+    garage node connect "$(address "$1")" &&
+        garage --rpc-host "$(address "$1")" node connect "$(address "$WHARF_SLOT")" && touch "$met/$1"
+}
 set_up() {
     for slot in 1 2 3; do
-        [ $slot = "$WHARF_SLOT" ] || retry garage node connect "$(address $slot)" &
+        [ $slot = "$WHARF_SLOT" ] || retry meet $slot &
     done
     [ "$WHARF_START" != first ] || retry create_layout
     retry has_layout
