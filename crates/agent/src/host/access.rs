@@ -50,6 +50,7 @@ impl Host {
                 .set_seccomp(Some(runtime::seccomp::default_profile(&held)));
         }
         if let Some(container) = container {
+            renew_member_start(&mut spec, container);
             let hidden = self.hidden_paths(container)?;
             host_access::edit_container(
                 &mut spec,
@@ -60,6 +61,15 @@ impl Host {
             }
         }
         Ok(spec)
+    }
+}
+
+/// Sets the one variable that can change after the preparation of a replica ([`model::MemberStart::follow`]).
+fn renew_member_start(spec: &mut Spec, container: &ContainerSpec) {
+    let Some(model::EnvValue::Text(start)) = container.env.get("WHARF_START") else { return };
+    let variables = spec.process_mut().iter_mut().flat_map(|process| process.env_mut()).flatten();
+    for variable in variables.filter(|variable| variable.starts_with("WHARF_START=")) {
+        *variable = format!("WHARF_START={start}");
     }
 }
 
