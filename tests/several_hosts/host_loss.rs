@@ -185,8 +185,8 @@ fn three_hosts_reboot_in_turn_without_a_failed_request_and_continue_after_failur
 
         // Without the firmware, host 2 cannot return before Ctrl-C.
         let interrupted = format!(
-            "set -m; {reboot} >log 2>&1 & until grep -q 'host-2 has not come back' log; do kill -0 $!; sleep 0.2; done
-            kill -INT $!; trap 'cat log' EXIT; wait $!"
+            "set -m; trap 'cat log' EXIT; {reboot} >log 2>&1 &
+            until grep -q 'host-2 has not come back' log; do kill -0 $!; sleep 0.2; done; kill -INT $!; wait $!"
         );
         laptop.says(
             &interrupted,

@@ -34,6 +34,8 @@ use checks::{BOOT_LABEL, CORDON_LABEL, REASON, Stage};
 const PRINT_BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 /// The time for which a host and the services have to be healthy.
 const STEADY: Duration = Duration::from_secs(6);
+/// The time that a member gets to return before the plan is refused. A command that has just failed may have stopped it.
+const RETURN: Duration = Duration::from_secs(45);
 const REPEAT: &str = "the same command continues, and skips the hosts that it has rebooted";
 
 /// A host with its part of the plan.
@@ -87,6 +89,9 @@ impl Run<'_> {
         let Run { cluster, args, .. } = self;
         let known = known_hosts(&cluster.context)?;
         client::nodes::wait_until_known(&cluster.client).await?;
+        let incomplete = async |_: &Members| Ok(checks::incomplete_groups(&self.status().await?).next());
+        // What is still missing afterwards becomes an obstacle.
+        tokio::time::timeout(RETURN, self.wait(Duration::ZERO, incomplete)).await.ok();
         let (members, status) = (cluster.members().await?, self.status().await?);
         let mut named = BTreeSet::from_iter(args.hosts.iter().map(String::as_str));
         named.extend(members.names().filter(|_| args.hosts.is_empty()));

@@ -56,10 +56,13 @@ pub fn rank(status: &ClusterStatus, node: Option<NodeId>) -> (bool, usize) {
 }
 
 /// Names the services that lack a member already, apart from the one that an interrupted command has stopped.
-pub fn obstacles(status: &ClusterStatus) -> Vec<String> {
+pub fn incomplete_groups(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let spare = u32::from(status.nodes.iter().any(is_own_drain));
-    let lacking = status.services.iter().filter_map(|service| lacking_members(service, spare));
-    lacking.map(|text| format!("{text}; repair that first")).collect()
+    status.services.iter().filter_map(move |service| lacking_members(service, spare))
+}
+
+pub fn obstacles(status: &ClusterStatus) -> Vec<String> {
+    incomplete_groups(status).map(|text| format!("{text}; repair that first")).collect()
 }
 
 /// Says why a drain would never stop the members on a node.
