@@ -3,7 +3,7 @@
 use manager::{Request, VolumeRequest};
 use model::{Millis, Node, Replication, Slot, VolumeKey};
 
-use super::{Fault, NodeAction, NodePlan, Plan, ServiceDraft, UserRequest, draw_node, key};
+use super::{Fault, NodeAction, NodePlan, Plan, ServiceDraft, UserRequest, VolumeAction, draw_node, key};
 use crate::{behaviour::Behaviour, random::Random, volumes};
 
 /// The number of the service.
@@ -38,7 +38,7 @@ impl Plan {
         self.calm_at = self.calm_at + Millis(20_000);
         for _ in 0..random.between(2, 6) {
             let (at, node) = (self.calm_at, first + random.between(0, 2) as usize);
-            match random.between(1, 7) {
+            match random.between(1, 8) {
                 1 | 2 => self.requests.push((at, UserRequest::Restart(service.clone()))),
                 3 | 4 => {
                     let within = random.one_in(2).then_some(Millis(2_000));
@@ -51,11 +51,16 @@ impl Plan {
                     self.requests
                         .push((at, UserRequest::Plain(Request::Volume(VolumeRequest::Empty { volume }))));
                 }
+                7 => self.requests.push((at, UserRequest::Volume(VolumeAction::Restore { node }))),
                 _ => self.faults.push((at, Fault::LeaderCrash { effects: random.between(0, 12) as u32 })),
             }
             self.calm_at = at + random.millis(0, 12_000);
         }
         self.calm_at = self.calm_at + Millis(5_000);
         self.requests.extend((first..first + 3).map(|node| (self.calm_at, UserRequest::Uncordon(node))));
+        if random.one_in(4) {
+            // The replicas of other services that have left these nodes spread again after five minutes.
+            self.calm_at = self.calm_at + Millis(340_000);
+        }
     }
 }

@@ -14,6 +14,12 @@ impl World {
         if matches!(action, VolumeAction::RemoveCopy) && all.iter().any(|volume| !volume.kept.is_empty()) {
             all.retain(|volume| !volume.kept.is_empty());
         }
+        if matches!(action, VolumeAction::Restore { .. })
+            && all.iter().any(|volume| volume.membership.is_some())
+        {
+            // The part of the plan with members deploys no other service again, as a restore of its data could require.
+            all.retain(|volume| volume.membership.is_some());
+        }
         let chosen = (!all.is_empty()).then(|| self.cx.random.pick(&all))?;
         let volume = chosen.key.clone();
         Some(match action {
