@@ -4,6 +4,7 @@
 //! to both large files all the time, as a database does. The page cache is warm for both programs.
 //!
 //! The second part measures the longest wait of a client of PostgreSQL with 2 GB on ext4, which has no reflinks.
+//! `WHARF_FILES=0` runs only that.
 
 use std::{
     fs,
@@ -32,12 +33,10 @@ volumes: {data: {}}";
 const POSTGRES: &str = "
   db:
     image: postgres:1
-    environment: {POSTGRES_PASSWORD: secret}
+    environment: {POSTGRES_PASSWORD: secret, PGDATABASE: postgres}
     volumes: ['rows:/var/lib/postgresql/data']
 volumes: {rows: {}}";
 const PGBENCH: &str = "wharf exec shop/db -- /usr/lib/postgresql/15/bin/pgbench -U postgres";
-/// The duration of the load. A backup has to end within it.
-const LOAD: Duration = Duration::from_secs(60);
 
 pub(crate) fn run() -> Result<(), String> {
     let files = std::env::var("WHARF_FILES")
@@ -51,6 +50,10 @@ pub(crate) fn run() -> Result<(), String> {
         (Project::on(host), storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000))));
     project.write(SERVICE);
     project.ok(&format!("wharf up -d; {} wharf backup setup {}/wharf", storage::credentials(), bucket.url()));
+    if files == 0 {
+        measure_waits_of_postgres(&hosts, &project);
+        return Ok(());
+    }
     let there = project.ok(&format!("dirname $(find {VOLUMES}/* -name table1)"));
     // restic cannot work in a folder of another mount namespace.
     tests::application::compose::succeed(
@@ -98,14 +101,17 @@ fn measure_waits_of_postgres(hosts: &Hosts, project: &Project<'_>) {
         .sh(&format!("cd $TMPDIR; truncate -s 12G ext4; mkfs.ext4 -q ext4; mount -o loop ext4 {VOLUMES}"));
     project.ok("wharf down; wharf node uncordon host-2; wharf node cordon host-1");
     images::archive(&host.path("/srv/images.tar"), Edition::Small);
-    host.ok(&["image", "push", "/srv/images.tar"]);
+    host.ok(&["image", "push", "-n", "shop", "/srv/images.tar"]);
     project.write(POSTGRES);
     project.ok("wharf up -d --wait");
     project.ok(&format!("{PGBENCH} --initialize --quiet --scale 135; sync"));
     println!("PostgreSQL with 2 GB on ext4");
     let backup = "wharf backup now shop/rows";
-    for (case, command) in [("no backup", "true"), ("first backup", backup), ("next backup", backup)] {
-        let load = format!("{PGBENCH} -n --rate 200 --time {} --log --log-prefix /tmp/waits", LOAD.as_secs());
+    // Each backup has to end within the seconds of its load.
+    for (case, command, seconds) in
+        [("no backup", "true", 20), ("first backup", backup, 150), ("next backup", backup, 90)]
+    {
+        let load = format!("{PGBENCH} -n --rate 200 --time {seconds} --log --log-prefix /tmp/waits");
         project.ok(&format!("{load} & sleep 5; {command}; kill -0 $!; wait $!"));
         let log = project.ok("wharf exec shop/db -- sh -c 'cat /tmp/waits*; rm /tmp/waits*'");
         let waits = log.lines().filter_map(|line| line.split(' ').nth(2)?.parse().ok());
