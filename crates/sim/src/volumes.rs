@@ -95,6 +95,10 @@ impl Volumes {
         }
     }
 
+    pub(crate) fn has_replaced_data(&self) -> bool {
+        !self.abandoned.is_empty()
+    }
+
     fn is_used(&self, id: CopyId) -> bool {
         self.users.values().flatten().any(|(_, used)| *used == id)
     }

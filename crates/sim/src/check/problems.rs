@@ -46,8 +46,12 @@ impl World {
     }
 
     fn has_cause(&self, view: &View, problem: &Problem) -> bool {
+        let was_recovered = view.state.backups().destination().is_some_and(|it| it.recovered_at.is_some());
         match (problem.kind, &problem.subject) {
             (ProblemKind::StateOutdated, _) => self.backups.was_restored(),
+            // These two last until a user deploys again, or confirms the zone.
+            (ProblemKind::ScriptLost, _) if self.volumes.has_replaced_data() => true,
+            (ProblemKind::DnsRecords, _) if self.backups.was_restored() || was_recovered => true,
             (ProblemKind::VolumeData, _) => {
                 self.backups.was_restored() || self.nodes.iter().any(|node| node.removed_from.is_some())
             }

@@ -56,10 +56,17 @@ impl World {
 
     /// Follows the restores, removals and snapshots in a committed entry.
     pub(crate) fn follow_volumes(&mut self, before: &State, after: &State) {
+        let restores_group = after.volumes().iter().any(|volume| {
+            volume.membership.is_some() && self.volumes.uploaded.contains_key(&volume.current.id)
+        });
         for old in before.volumes().iter() {
             let Some(new) = after.volumes().get(&old.key) else {
                 // The recovery of a host gives up its volumes without a backup.
                 if after.node(old.current.node).is_none() && !self.volumes.offsite.has_backup(old) {
+                    self.volumes.asked_to_remove.insert(old.key.clone());
+                }
+                // The restore of a group gives a member on a drained node a new volume instead of an empty copy.
+                if restores_group && old.membership.is_some() {
                     self.volumes.asked_to_remove.insert(old.key.clone());
                 }
                 self.volume_is_removed(old);
