@@ -3,7 +3,7 @@
 set -euo pipefail
 umask 077
 data=/var/lib/garage
-# It gets a file for each other member that has connected to this one.
+# This folder gets a file for each other member that has connected to this one.
 met=/tmp/met
 
 # A member is ready when it has copied the data of the others, reaches a quorum, and the access key may use the bucket.

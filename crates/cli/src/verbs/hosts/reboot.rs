@@ -90,7 +90,7 @@ impl Run<'_> {
         let known = known_hosts(&cluster.context)?;
         client::nodes::wait_until_known(&cluster.client).await?;
         let incomplete = async |_: &Members| Ok(checks::incomplete_groups(&self.status().await?).next());
-        // What is still missing afterwards becomes an obstacle.
+        // A group that still lacks a member after this wait becomes an obstacle of the plan.
         tokio::time::timeout(RETURN, self.wait(Duration::ZERO, incomplete)).await.ok();
         let (members, status) = (cluster.members().await?, self.status().await?);
         let mut named = BTreeSet::from_iter(args.hosts.iter().map(String::as_str));
