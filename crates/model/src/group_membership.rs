@@ -29,7 +29,7 @@ pub enum MemberStart {
 }
 
 impl MemberStart {
-    const VARIABLE: &str = "WHARF_START";
+    pub const VARIABLE: &str = "WHARF_START";
 
     pub fn is_founder(self) -> bool {
         matches!(self, MemberStart::First | MemberStart::Restored)

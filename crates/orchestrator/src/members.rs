@@ -133,10 +133,13 @@ fn election_end(draft: &Draft<'_>) -> Option<Timestamp> {
     };
     let is_missing =
         has_check(draft.target) && running().all(|member| has_check(member.revision) && !member.is_primary());
+    if !is_missing {
+        return None;
+    }
     let after_starts = running().filter_map(|member| member.available_from(ELECTION));
     let after_loss =
         draft.observations.without_primary_since(&draft.service.key).map(|since| since + ELECTION);
-    after_starts.chain(after_loss).max().filter(|_| is_missing)
+    after_starts.chain(after_loss).max()
 }
 
 /// Whether a slot has no member that is stopping, starting or unready for a moment.

@@ -176,8 +176,7 @@ impl<'a> ReportedCopies<'a> {
     /// Names a run that has to end before one of these volumes can change to another copy, such as "run 3 of job work".
     /// Attempts on nodes that are down do not count.
     pub fn active_run<'k>(self, volumes: impl IntoIterator<Item = &'k VolumeKey>) -> Option<String> {
-        let is_up = |one: &&Replica| self.state.node(one.node?).map(|node| node.down_since.is_none());
-        self.writers(volumes).into_iter().filter(|one| is_up(one) == Some(true)).find_map(|attempt| {
+        self.writers(volumes).into_iter().filter(|one| self.state.is_on_live_node(one)).find_map(|attempt| {
             let (run, service) = (self.state.run_of(attempt)?, self.state.service(&attempt.service)?);
             Some(format!("{} of {} {}", run.label(), service.spec.mode.noun(), service.key))
         })

@@ -66,10 +66,11 @@ impl Host {
 
 /// Sets the one variable that can change after the preparation of a replica ([`model::MemberStart::follow`]).
 fn renew_member_start(spec: &mut Spec, container: &ContainerSpec) {
-    let Some(model::EnvValue::Text(start)) = container.env.get("WHARF_START") else { return };
+    let name = model::MemberStart::VARIABLE;
+    let Some(model::EnvValue::Text(start)) = container.env.get(name) else { return };
     let variables = spec.process_mut().iter_mut().flat_map(|process| process.env_mut()).flatten();
-    for variable in variables.filter(|variable| variable.starts_with("WHARF_START=")) {
-        *variable = format!("WHARF_START={start}");
+    for variable in variables.filter(|variable| variable.split('=').next() == Some(name)) {
+        *variable = format!("{name}={start}");
     }
 }
 

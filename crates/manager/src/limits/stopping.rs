@@ -45,8 +45,7 @@ pub(super) fn excess(
 
 /// Whether a replica was told to stop, on a node that is not down.
 pub(super) fn is_stopping(state: &State, replica: &Replica) -> bool {
-    let node = replica.node.and_then(|node| state.node(node));
-    replica.desired == Desired::Stopped && node.is_some_and(|node| node.down_since.is_none())
+    replica.desired == Desired::Stopped && state.is_on_live_node(replica)
 }
 
 fn starts_replicas(before: &State, changed: &Service) -> bool {
