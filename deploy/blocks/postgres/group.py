@@ -31,6 +31,8 @@ STATE = Path("/var/lib/member") / f"group-{ID}"
 # The members present this certificate, and trust no other.
 CERTIFICATE = str(RUN / "member.crt")
 PRIVATE_KEY = str(RUN / "member.key")
+KEY_MARK = STATE / "key"
+NEW_KEY = "DB_MEMBER_KEY has changed, so this member works only once all have it: `wharf compose down db`, and deploy"
 
 
 def check() -> None:
@@ -45,6 +47,14 @@ def check() -> None:
 def secret(purpose: str) -> bytes:
     """Returns 32 bytes that only the members of this group know, and not those of a group before a restore."""
     return hmac.digest(KEY.encode(), f"{purpose} {SERVICE} {ID}".encode(), "sha256")
+
+
+def has_new_key() -> bool:
+    return KEY_MARK.exists() and KEY_MARK.read_bytes() != secret("mark")
+
+
+def accept_key() -> None:
+    KEY_MARK.write_bytes(secret("mark"))
 
 
 def prepare() -> None:

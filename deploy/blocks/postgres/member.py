@@ -36,10 +36,11 @@ def serve(arguments: list[str]) -> None:
     group.prepare()
     if is_founder:
         database.adopt(arguments)
-    report("waiting for the etcd of the other members")
+    report(group.NEW_KEY if group.has_new_key() else "waiting for the etcd of the other members")
     with running(etcd.command([] if is_founder or etcd.has_data() else etcd.join())) as store:
         while not etcd.become_voter():
             pause(store)
+        group.accept_key()
         if database.exists():
             database.admit_members(arguments)
             while not failover.publish_settings(arguments):

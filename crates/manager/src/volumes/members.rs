@@ -81,7 +81,8 @@ pub(super) fn awaited_member(copies: ReportedCopies<'_>, replica: &Replica) -> O
     is_restart.then(|| format!("all members restart, and member {} has not stopped yet", stopping.slot))
 }
 
-/// Refuses a change that leaves only members which may lack the data, although another one has it.
+/// Refuses a change that leaves only members which may lack the data, although another one has it, or that cannot have a
+/// quorum.
 pub(crate) fn check_remaining(
     before: ReportedCopies<'_>,
     after: &State,
@@ -93,6 +94,14 @@ pub(crate) fn check_remaining(
     let keeps_all = new.spec.has_members() && old.is_some_and(|old| (1..=remaining).contains(&old.wanted()));
     if remaining == 0 || keeps_all {
         return Ok(());
+    }
+    let formerly =
+        old.filter(|old| old.spec.has_members() && new.spec.has_members()).map_or(0, |old| old.wanted());
+    if 2 * remaining <= formerly {
+        return Err(RequestError::VolumeInUse(format!(
+            "{remaining} of the {formerly} members of {key} are no majority, so they could not work; keep more of them, stop \
+             all with `wharf scale {key} 0`, or deploy a single server without `replication`"
+        )));
     }
     let names = after.target_template(new).into_iter().flat_map(|template| template.volumes());
     let mut volumes = names.map(|name| VolumeKey::of_slot(key, Slot::FIRST, name));

@@ -209,7 +209,10 @@ async fn adapt(
     // As under Docker, `up` starts a service that was scaled to 0.
     for (_, service) in input.translated_mut() {
         service.commit = commits.get(&service.key.namespace).cloned();
-        service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);
+        let before = deployed.service(&service.key).map(|it| &it.spec);
+        // Replicas that are no longer members would all write to the volume of the first.
+        let ends_group = before.is_some_and(|it| it.has_members()) && !service.spec.has_members();
+        service.keep_replicas &= before.is_none_or(|it| it.replicas > 0) && !ends_group;
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
     note_new_networks(input, &deployed);

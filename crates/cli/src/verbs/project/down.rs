@@ -336,17 +336,28 @@ async fn await_gone(client: &mut Client, keys: Keys, timeout: Duration) -> Resul
     }
 }
 
+/// Returns the anonymous volumes that `up -V` and `rm -v` delete, and says why those of members stay.
+pub(super) fn renewable_volumes(service: &Service) -> Vec<&Name> {
+    let anonymous =
+        Vec::from_iter(service.spec.template.volumes().into_iter().filter(|name| is_anonymous(name)));
+    if service.spec.has_members() && !anonymous.is_empty() {
+        apply::warn_of(&[format!(
+            "{} keeps its anonymous volumes, because its members cannot start without them; `down -v` deletes all its data",
+            service.key
+        )]);
+        return Vec::new();
+    }
+    anonymous
+}
+
 pub(super) async fn delete_with_anonymous_volumes(
     client: &mut Client,
     namespace: &Name,
     keys: &Keys,
 ) -> Result<(), Failure> {
     let deployed = Deployed::of_namespaces(client, [namespace].into()).await?;
-    let mounted = keys
-        .iter()
-        .filter_map(|key| deployed.service(key))
-        .flat_map(|service| service.spec.template.volumes());
-    let anonymous = BTreeSet::from_iter(mounted.filter(|name| is_anonymous(name)));
+    let services = keys.iter().filter_map(|key| deployed.service(key));
+    let anonymous = BTreeSet::from_iter(services.flat_map(renewable_volumes));
     delete_services(client, namespace, keys).await?;
     for found in volumes::list_again(client, Some(namespace)).await?.volumes {
         if anonymous.contains(&found.volume.key.name) && found.users().is_empty() {

@@ -10,7 +10,7 @@ use client::{
 };
 use model::{
     Declaration, FeatureLevel, ImageRef, Mode as Kind, ObjectKey, RestartWhen, ServiceDeclaration,
-    ServiceKey, ServiceSpec, Trigger, volume_names::is_anonymous,
+    ServiceKey, ServiceSpec, Trigger,
 };
 
 use super::{Mode, Project, attached, containers, down, lifecycle::Containers, local_images};
@@ -218,7 +218,7 @@ impl Choice {
                 choice.started.extend((runs_again || found.service.halt().is_some()).then(|| key.clone()));
             } else if is_forced
                 && args.renew_anon_volumes
-                && spec.template.volumes().into_iter().any(is_anonymous)
+                && !down::renewable_volumes(&found.service).is_empty()
             {
                 choice.renewed.insert(key.clone());
             } else if is_forced || runs_again && spec.is_job() {

@@ -171,13 +171,19 @@ fn a_single_replica_founds_the_group_again_after_its_way_back() {
 
 #[test]
 fn refuses_to_continue_with_member_one_alone_while_it_is_not_ready() {
-    for request in ["scale #90 db 1", "apply #90 db volume=data"] {
-        let mut test = Test::with_members(FULL);
-        test.tell(1, "sees", "unready");
-        test.script.line(request, request);
-        assert_contains(&test.run("tick"), "member 1, which is not ready");
-        assert_eq!(test.starts(), "first join join");
-    }
+    let mut test = Test::with_members(FULL);
+    test.tell(1, "sees", "unready");
+    test.script.line("apply #90 db volume=data", "apply");
+    assert_contains(&test.run("tick"), "member 1, which is not ready");
+    assert_eq!(test.starts(), "first join join");
+}
+
+#[test]
+fn refuses_to_scale_members_down_to_a_minority() {
+    let mut test = Test::with_members(FULL);
+    test.script.line("scale #90 db 1", "scale");
+    assert_contains(&test.run("tick"), "1 of the 3 members of default/db are no majority");
+    assert_eq!(test.starts(), "first join join");
 }
 
 #[test]
