@@ -75,6 +75,32 @@ fn members_adopt_a_volume_are_restored_from_any_of_them_and_return_to_one_replic
     project.write(PLAIN);
     project.ok("wharf up -d");
     assert_eq!(project.ok("wharf exec db -- sh -c 'echo $WHARF_START $(cat /data/rows)'"), "old\n");
+    project.wait_for("echo \"<$(wharf ps -q db | xargs)>\"", "<shop/db.1>");
+    hosts.end();
+}
+
+#[test]
+fn members_survive_habits_of_compose_and_a_lost_host_without_backups() {
+    let hosts = Hosts::start(3);
+    let project = Project::on(hosts.host(1));
+    project.write(&MEMBERS.replace("['data:/data']", "[/data, 'data:/other']"));
+    project.ok("wharf up -d");
+    write(&project, 2, "two");
+    project.says("wharf up -d -V", 0, &["keeps its anonymous volumes"]);
+    project.says("wharf compose rm -fsv db; wharf up -d", 0, &["keeps its anonymous volumes"]);
+    members(&project, "join, join two, join");
+    project.says("wharf scale db 1", 1, &["no majority"]);
+
+    project.ok("mkdir /srv/files; wharf volume import single.1 /srv/files -n other --node host-3");
+    hosts.host(3).lose_power();
+    project.wait_for("wharf status", "wharf backup recover-host host-3");
+    project.says("wharf node rm host-3", 1, &["wharf backup recover-host host-3"]);
+    project.says("wharf backup recover-host host-3 --yes", 1, &["wharf volume rm other/single.1"]);
+    project.says(
+        "wharf volume rm other/single.1 || true; wharf backup recover-host host-3 --yes",
+        0,
+        &["begins empty"],
+    );
     hosts.end();
 }
 

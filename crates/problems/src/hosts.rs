@@ -48,9 +48,11 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
         let cause =
             node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
         let mut reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
-        if is_down && view.state.backups().are_on() {
-            reason +=
-                &format!("; if it is lost for good, run `wharf backup recover-host {}`", node.info.name);
+        if is_down {
+            let has_data = view.state.volumes().iter().any(|volume| volume.current.node == node.info.id);
+            let verb =
+                if has_data || view.state.backups().are_on() { "backup recover-host" } else { "host rm" };
+            reason += &format!("; if it is lost for good, run `wharf {verb} {}`", node.info.name);
         }
         let since = Some(node.down_since.map_or(report.since, |down| down.min(report.since)));
         Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, Severity::Critical, reason) })

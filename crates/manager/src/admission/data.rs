@@ -193,6 +193,13 @@ fn check_volumes(copies: ReportedCopies<'_>, node: NodeId, name: &str) -> Result
     if volumes.is_empty() {
         return Ok(());
     }
+    if copies.state.node(node).is_some_and(|it| it.down_since.is_some()) {
+        return Err(RequestError::NodeInUse(format!(
+            "node {name} is down, and has {}: `wharf backup recover-host {name}` fills them on other nodes, from backups or \
+             from other members; or remove the node with --force; the data then stays on its disk",
+            volumes.join(", ")
+        )));
+    }
     let message = format!(
         "node {name} has the only copy of {}: move them with `wharf volume move`, or remove the node with --force; the \
          data then stays on its disk",

@@ -132,14 +132,28 @@ impl Control {
     ) -> Result<Plan, Status> {
         let node = nodes::find(view, name)?;
         manager::check_lost(reported(view), node.info.id).map_err(request_error)?;
-        let all = self.remote(view, destination(view)?)?.list().await?;
+        let there =
+            Vec::from_iter(view.state.volumes().iter().filter(|volume| volume.current.node == node.info.id));
+        let all = match (
+            view.state.backups().destination(),
+            there.iter().find(|it| !survives_loss(&view.state, it)),
+        ) {
+            (Some(destination), _) => self.remote(view, destination)?.list().await?,
+            (None, None) => Vec::new(),
+            (None, Some(only)) => {
+                return Err(Status::failed_precondition(format!(
+                    "{name} has the only copy of {0}, and the cluster has no backups. Start the host if you can; \
+                     otherwise `wharf volume rm {0}` gives that data up",
+                    only.key
+                )));
+            }
+        };
         let recovery = choice(&all, wanted).for_host(reported(view), node.info.id);
         let (restores, lost) =
             (recovery.restores(&view.state, RestoreCause::LostHost, None, ids), Some(node.info.id));
         let mut plan =
             Plan::new(&recovery, &view.state, &all, vec![BackupChange::Restore { restores, lost }]);
-        let there = view.state.volumes().iter().filter(|volume| volume.current.node == node.info.id);
-        let members = there.filter(|volume| view.state.membership(&volume.key).is_some());
+        let members = there.into_iter().filter(|volume| view.state.membership(&volume.key).is_some());
         let is_restored = |key| {
             view.state
                 .backed_up_with(key)
@@ -156,6 +170,13 @@ impl Control {
             .extend(server.chain([format!("node {} is removed from the cluster", node.info.name)]));
         Ok(plan)
     }
+}
+
+/// Returns whether members on other nodes can fill a volume again.
+fn survives_loss(state: &State, volume: &model::Volume) -> bool {
+    let is_elsewhere =
+        |other: &model::Volume| other.current.node != volume.current.node && state.has_data(&other.key);
+    state.member_volumes(&volume.key).iter().any(|other| is_elsewhere(other))
 }
 
 /// Returns the backup of a volume that a user means. Fails if that may be one of a deleted volume of the same name.
