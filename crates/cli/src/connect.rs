@@ -18,6 +18,9 @@ pub async fn connect(global: &Global) -> Result<Client, Failure> {
 }
 
 pub async fn connect_for(global: &Global, consistency: Consistency) -> Result<Client, Failure> {
+    if let Some(client) = global.spare_connection.take(consistency) {
+        return Ok(client);
+    }
     Ok(Client::connect(&global.connection_target().await?, ConnectOptions { consistency, ..WAITING }).await?)
 }
 

@@ -210,6 +210,7 @@ mod tests {
             context: source("--context", "WHARF_CONTEXT"),
         };
         let global = Global {
+            spare_connection: Default::default(),
             given_namespace: None,
             namespace: "default".parse().unwrap(),
             socket: value(sources.socket).into(),

@@ -30,6 +30,7 @@ mod proxy;
 mod rebalance;
 mod recovery;
 mod registry;
+mod spare_connection;
 pub(crate) mod target;
 mod ui;
 mod value;
@@ -147,6 +148,8 @@ pub struct Global {
     pub sources: OptionSources,
     #[arg(skip)]
     pub operands: operands::Operands,
+    #[arg(skip)]
+    pub(crate) spare_connection: spare_connection::Spare,
 }
 
 impl Global {

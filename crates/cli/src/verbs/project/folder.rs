@@ -40,9 +40,10 @@ pub async fn options(global: &Global, verb: &Verb) -> Option<Global> {
         .ok()
         .filter(|it| *it != global.namespace)?;
     let consistency = if global.operands.is_stale { Consistency::Stale } else { Consistency::Linearizable };
-    let client = &mut connect_now(global, consistency).await.ok()?;
+    let client = connect_now(global, consistency).await.ok()?;
     let (own, default) =
-        (names(client, &namespace, &kinds).await, names(client, &global.namespace, &kinds).await);
+        tokio::join!(names(&client, &namespace, &kinds), names(&client, &global.namespace, &kinds));
+    global.spare_connection.put(consistency, client);
     let words = &global.operands.words;
     let is_named = |known: &BTreeSet<String>| {
         words.iter().filter_map(|it| short_name(it)).any(|it| known.contains(it.as_str()))
@@ -106,8 +107,8 @@ fn short_name(word: &str) -> Option<Name> {
 }
 
 /// Returns the names of the objects of these kinds. A namespace that the access token cannot read has none.
-async fn names(client: &mut Client, namespace: &Name, kinds: &[Kind]) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
+async fn names(client: &Client, namespace: &Name, kinds: &[Kind]) -> BTreeSet<String> {
+    let (client, mut names) = (&mut client.clone(), BTreeSet::new());
     if kinds.contains(&Kind::Services)
         && let Ok(status) = query::status(client, StatusQuery::namespace(namespace)).await
     {
