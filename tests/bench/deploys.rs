@@ -1,6 +1,6 @@
 //! The time from a changed line of the test application until it serves, over SSH with 50 ms and 20 Mbit/s.
 //!
-//! wharf builds with an engine beside the laptop. Docker Compose builds and runs on another engine, which it reaches
+//! wharf builds with an engine on the laptop. Docker Compose builds and runs on another engine, which it reaches
 //! through the SSH server of wharf's host. The first deploys, which send everything, do not use the slow link.
 
 use std::{
@@ -42,11 +42,16 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
         (succeed(command.envs([("HOME", HOME), ("XDG_RUNTIME_DIR", "/run/user/0")])), began.elapsed())
     };
     let [images, base] = [project.images(), project.base_files()].map(|path| path.display().to_string());
+    let megabytes = std::env::var("WHARF_BALLAST_MB").unwrap_or_else(|_| "0".to_owned());
+    let builder = *local.descendants().first().expect("dockerd runs");
     sh(&format!(
-        "docker import {base} {BASE_IMAGE}; wharf host add root@10.77.0.11; wharf image push -n shop {images}; wharf up -d
-        export DOCKER_HOST={}; docker import {base} {BASE_IMAGE}; docker load -i {images}
+        "mkdir /srv/base; head -c {megabytes}M /dev/zero >/srv/base/ballast
+        printf 'FROM {BASE_IMAGE}\\nCOPY ballast /' >/srv/base/Dockerfile
+        base() {{ docker import {base} {BASE_IMAGE}; docker build -q -t {BASE_IMAGE} /srv/base; }}
+        base; wharf host add root@10.77.0.11; wharf image push -n shop {images}; wharf up -d
+        export DOCKER_HOST={}; base; docker load -i {images}
         echo '{OWN_DATA}' >docker.yaml; {COMPOSE} up --wait
-        rm -r /run/user/0/*; {}/delay 25 0 20; ip netns add laptop; ip link set near master lan up
+        rm -r /run/user/0/*; {}/delay 25 0 20; ip netns attach laptop {builder}; ip link set near master lan up
         ip link set far netns laptop up; ip -n laptop address add 10.77.0.99/24 dev far",
         remote.address(), env!("CARGO_MANIFEST_DIR")
     ));

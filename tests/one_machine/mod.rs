@@ -1,6 +1,7 @@
 //! End-to-end tests on one machine with the real program: from manifests to healthy containers.
 
 mod backups;
+mod builds;
 mod canaries;
 mod commands;
 mod compose_data;

@@ -2,6 +2,7 @@
 
 pub mod build;
 mod builder;
+mod changes;
 mod exported;
 mod files;
 mod platforms;

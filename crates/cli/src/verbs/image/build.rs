@@ -3,7 +3,7 @@
 //! The builder's cache returns the same image for an unchanged context, so its digest stays, and the
 //! services do not change. Dropping the future of [`push_all`] stops the builder and removes all temporary files.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use client::{
     Client, nodes,
@@ -15,7 +15,8 @@ use owo_colors::OwoColorize;
 
 use super::{
     builder::{Builder, tagged},
-    exported,
+    changes,
+    exported::{self, Export},
     push::{has_parts, load_only, name_in_cluster, push},
     store::Store,
 };
@@ -50,7 +51,7 @@ pub async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> 
     nodes::wait_until_known(client).await?;
     let nodes = query::status(&mut client.clone(), StatusQuery::nodes()).await?.nodes;
     let of_nodes = Vec::from_iter(nodes.iter().map(|it| it.node.info.platform.architecture()));
-    let store = Store::create("wharf-build-")?;
+    let store = Arc::new(Store::create("wharf-build-")?);
     // All images are built before the first push, so that a failed build leaves the cluster as it is.
     let mut built: Vec<(&Build, PushedName, Vec<u8>)> = Vec::new();
     for (namespace, build) in input.builds() {
@@ -69,15 +70,21 @@ pub async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> 
                 for_nodes.options.extend(others.map(|name| format!("--tag={name}")));
                 for_nodes.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
                 let id = builder.build(&for_nodes, own.path()).await?;
-                match exported::find(&build.image, &id) {
-                    Some(manifest) if has_parts(&client.images(), &name, &manifest).await => manifest,
-                    Some(_) | None => {
-                        let manifest =
-                            load_only(&store, &builder.export(build, &id, own.path()).await?, &name)?;
-                        exported::remember(&build.image, &id, &manifest);
-                        manifest
+                let partial = match exported::find(&build.image) {
+                    Some(Export { id: last, manifest, .. }) if last == id => {
+                        has_parts(&client.images(), &name, &manifest).await.then_some(manifest)
                     }
-                }
+                    Some(last) if !last.was_large_change && changes::has_same_form(&last.manifest) => {
+                        Box::pin(changes::export(builder, &id, &store, client.images(), &name)).await
+                    }
+                    Some(_) | None => None,
+                };
+                let manifest = match partial {
+                    Some(manifest) => manifest,
+                    None => load_only(&store, &builder.export(build, &id, own.path()).await?, &name)?,
+                };
+                exported::remember(&build.image, &id, &manifest);
+                manifest
             }
         };
         built.push((build, name, manifest));

@@ -115,6 +115,25 @@ impl Builder {
         Ok(archive)
     }
 
+    /// Pushes an image without TLS. Prints nothing, because the caller has another way.
+    pub async fn push_to_loopback(self, id: &str, target: &str) -> Option<()> {
+        let run = async |args: &[&str]| {
+            let mut command = Command::new(self.program());
+            let output = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output().await.ok()?;
+            output.status.success().then_some(())
+        };
+        match self {
+            Builder::Buildx | Builder::Docker => {
+                let _tag = DockerTag(target);
+                run(&["tag", id, target]).await?;
+                run(&["push", "--quiet", target]).await
+            }
+            Builder::Podman | Builder::Buildah => {
+                run(&["push", "--quiet", "--tls-verify=false", id, &format!("docker://{target}")]).await
+            }
+        }
+    }
+
     pub async fn publish(self, build: &Build, name: &str) -> Result<(), Failure> {
         let mut command = Command::new(self.program());
         command.arg("push").args(is_quiet().then_some("--quiet")).args(["--", name]).stdout(io::stderr());
@@ -153,6 +172,15 @@ impl Builder {
             Ok(status) => Err(failure.because(format!("{} failed with {status}", self.program()))),
             Err(error) => Err(failure.caused_by(error)),
         }
+    }
+}
+
+/// A temporary name of an image, which is removed also after Ctrl-C.
+struct DockerTag<'a>(&'a str);
+
+impl Drop for DockerTag<'_> {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("docker").args(["rmi", "--no-prune", self.0]).output();
     }
 }
 

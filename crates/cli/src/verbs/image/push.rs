@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use client::{ImageClient, display, nodes};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
 use image_archive::{
     document::{Descriptor, Manifest},
     load::Image,
@@ -176,12 +176,21 @@ fn ended(engine: &str, saving: &mut Child) -> Result<(), Failure> {
 pub(super) async fn has_parts(registry: &ImageClient, name: &PushedName, manifest: &[u8]) -> bool {
     let Ok(parts) = parts(manifest) else { return false };
     let has = async |part: &Descriptor| matches!(has_part(registry, name.path(), part).await, Ok(true));
-    stream::iter(&parts).all(has).await
+    join_all(parts.iter().map(has)).await.into_iter().all(|is_there| is_there)
 }
 
 async fn has_part(registry: &ImageClient, repository: String, part: &Descriptor) -> Result<bool, Status> {
-    let wanted = v1::FindPartRequest { repository, digest: part.digest.to_string(), planned: None };
-    Ok(registry.clone().find_part(wanted).await?.into_inner().size_bytes.is_some())
+    Ok(size_in_cluster(registry, repository, &part.digest).await?.is_some())
+}
+
+/// `None` if the cluster lacks the part.
+pub(super) async fn size_in_cluster(
+    registry: &ImageClient,
+    repository: String,
+    part: &Digest,
+) -> Result<Option<u64>, Status> {
+    let wanted = v1::FindPartRequest { repository, digest: part.to_string(), planned: None };
+    Ok(registry.clone().find_part(wanted).await?.into_inner().size_bytes)
 }
 
 fn parts(manifest: &[u8]) -> serde_json::Result<Vec<Descriptor>> {
@@ -304,7 +313,7 @@ async fn push_missing(
     }
 }
 
-fn new_upload() -> Result<String, Failure> {
+pub(super) fn new_upload() -> Result<String, Failure> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).or_fail("cannot generate a random upload ID")?;
     Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())

@@ -10,6 +10,7 @@ use std::{
 use image_archive::{
     Platforms,
     blob::{Blobs, Staging},
+    compression::decompress,
     load::{self, Image, LoadError, Loaded},
 };
 use model::Digest;
@@ -55,6 +56,14 @@ impl Store {
         let Loaded { images, candidates } = read(&mut staging)?;
         load::distinct_parts(&candidates).iter().try_for_each(|part| self.blobs.keep(part))?;
         Ok(images)
+    }
+
+    /// Moves a file into the store, without its compression.
+    pub fn add_decompressed(&self, file: &Path) -> Option<()> {
+        let mut staging = Staging::create(file.with_extension("staging"), Staging::LIMIT_BYTES).ok()?;
+        let staged = staging.add(decompress(File::open(file).ok()?).ok()?).ok()?;
+        self.blobs.keep(&staged).ok()?;
+        fs::remove_file(file).ok()
     }
 
     pub fn open(&self, digest: &Digest) -> Result<File, Failure> {

@@ -1,0 +1,71 @@
+//! Deploys of a changed file with real builders, which export only its layer.
+
+use std::process::Command;
+
+use tests::{Cluster, application::compose::succeed, program};
+
+/// Records the calls of the builder in `calls`, and hides the other builders.
+const PREPARE: &str = r#"
+mkdir -p /srv/bin /srv/site; cd /srv/site; cp /bin/busybox .; head -c 11M /dev/urandom >large
+for it in docker podman buildah; do printf '#!/bin/sh\nexit 1\n' >../bin/$it; done
+printf '#!/bin/sh\necho "$*" >>/srv/calls; exec %s "$@"\n' $(command -v $BUILDER) >../bin/$BUILDER; chmod +x ../bin/*
+printf '[storage]\ndriver="vfs"\ngraphroot="/srv/store"\nrunroot="/run/store"\n' >../storage.conf
+printf 'FROM scratch\nCOPY busybox large /\nCOPY page /\nSTOPSIGNAL SIGKILL\nCMD ["/busybox", "sleep", "inf"]\n' >Dockerfile
+echo 'services: {web: {build: ., x-wharf: {update: {watch: 0s}}}}' >compose.yaml"#;
+
+fn check(builder: &str, engine: &str) {
+    let cluster = Cluster::start();
+    let sh = |script: &str| {
+        let mut shell = Command::new("bash");
+        shell.args([
+            "-ec",
+            &format!(
+                "exec 2>&1; wharf() {{ PATH=/srv/bin:$PATH {} \"$@\"; }}; {script}",
+                program().display()
+            ),
+        ]);
+        shell.envs([
+            ("BUILDER", builder),
+            ("HOME", "/srv"),
+            ("CONTAINERS_STORAGE_CONF", "/srv/storage.conf"),
+        ]);
+        succeed(shell.env("DOCKER_HOST", "unix:///run/docker.sock").env("WHARF_SOCKET", cluster.socket()))
+    };
+    sh(&format!("{PREPARE}\n{engine}"));
+    // Returns the whole exports of a deploy, and the content and the revision that then run.
+    let deploy = |change: &str| {
+        sh(&format!(
+            "cd /srv/site; : >../calls; {change}; wharf up -d >../log 2>&1 || {{ cat ../log; exit 1; }}
+            echo $(grep -cE '^save|docker-archive' ../calls) $(wharf exec site/web -- /busybox cat /page) \
+                $(wharf ps -n site -o 'jsonpath={{[*].revision}}')"
+        ))
+    };
+    assert_eq!(deploy("echo one >page").trim(), "1 one 1");
+    assert_eq!(deploy("echo two >page").trim(), "0 two 2");
+    assert_eq!(deploy("echo three >page").trim(), "0 three 3");
+    // A whole export, as on another laptop, gives the same image.
+    assert_eq!(deploy("rm -r /srv/.cache/wharf").trim(), "1 three 3");
+    assert_eq!(deploy("echo more >>large").trim(), "0 three 4");
+    assert_eq!(deploy("echo after a large change >page").trim(), "1 after a large change 5");
+    assert!(!sh("$BUILDER images").contains("127.0.0.1"));
+    cluster.end();
+}
+
+#[test]
+fn podman_exports_only_changed_layers() {
+    check("podman", "");
+}
+
+#[test]
+fn buildah_exports_only_changed_layers() {
+    check("buildah", "");
+}
+
+#[test]
+fn docker_exports_only_changed_layers() {
+    check(
+        "docker",
+        "dockerd --data-root /srv/docker --storage-driver vfs --bridge none --iptables=false >/srv/dockerd.log 2>&1 &
+        until docker info >/dev/null 2>&1; do ((++n < 600)); sleep 0.2; done",
+    );
+}
