@@ -20,6 +20,8 @@ fn link_at_fixed_address() {
 fn add_commit_to_version() {
     let commit = git(&["log", "-1", "--abbrev=8", "--no-show-signature", "--format=+%h"]).unwrap_or_default();
     println!("cargo::rustc-env=WHARF_VERSION={}{commit}", env!("CARGO_PKG_VERSION"));
+    let time = git(&["log", "-1", "--no-show-signature", "--format=%ct"]).unwrap_or_default();
+    println!("cargo::rustc-env=WHARF_COMMITTED_AT={time}");
     let moves = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|path| Path::new(path).exists());
     println!("cargo::rerun-if-changed={}", moves.as_deref().unwrap_or("build.rs"));
 }

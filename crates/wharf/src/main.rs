@@ -2,9 +2,19 @@
 
 use std::process::ExitCode;
 
+const BUILD: version::Build = version::Build {
+    version: env!("WHARF_VERSION"),
+    committed_at: match u64::from_str_radix(env!("WHARF_COMMITTED_AT"), 10) {
+        Ok(seconds) => seconds,
+        Err(_) => 0,
+    },
+    runs_hosts: cfg!(all(target_os = "linux", feature = "host")),
+    stamp: option_env!("WHARF_STAMP"),
+};
+
 #[cfg(all(target_os = "linux", feature = "host"))]
 fn main() -> ExitCode {
-    version::set(env!("WHARF_VERSION"));
+    version::set(BUILD);
     #[cfg(all(target_feature = "crt-static", target_env = "gnu"))]
     host::use_built_in_name_services();
     host::main()
@@ -12,6 +22,6 @@ fn main() -> ExitCode {
 
 #[cfg(not(all(target_os = "linux", feature = "host")))]
 fn main() -> ExitCode {
-    version::set(env!("WHARF_VERSION"));
+    version::set(BUILD);
     cli::main(cli::run)
 }

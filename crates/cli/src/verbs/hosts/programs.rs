@@ -1,4 +1,8 @@
-//! The program for each architecture: from a release that `deploy/release` has built, or this one.
+//! The program for each architecture: from the release that the user names, this one, or from the release of this one.
+//!
+//! All programs of a release have the same *stamp*: its URL, and below that the checksums of the programs for hosts, in the
+//! format of sha256sum(1). A program cannot contain its own checksum, so those for Linux have the stamp at the end of their
+//! file, after [`STAMP_MARK`], and the checksum covers the rest. `deploy/releasing/platform` writes it.
 
 use std::{
     collections::BTreeMap,
@@ -13,9 +17,14 @@ use flate2::{Compression, write::GzEncoder};
 use model::Digest;
 use tokio::process::Command;
 
-use crate::exit::{Failure, OrFail as _};
+use crate::{
+    exit::{Failure, OrFail as _},
+    output::eprint,
+};
 
 pub(super) const HELP: &str = "name a release with --from or WHARF_RELEASE; `deploy/release` builds one";
+const STAMP_MARK: &[u8] = b"\nwharf release\n";
+const MAX_STAMP_BYTES: usize = 1 << 10;
 
 pub(super) struct Programs {
     release: Option<String>,
@@ -49,10 +58,17 @@ impl Programs {
         }
         let program = match &self.release {
             Some(release) => verified(release, name).await?,
-            None if cfg!(target_os = "linux") && system.ends_with(env::consts::ARCH) => Program::new(
-                env::current_exe().and_then(fs::read).or_fail("this program cannot read itself")?,
-            ),
-            None => return Err(Failure::new(format!("this program does not run on {system}")).help(HELP)),
+            None => {
+                let own = env::current_exe().and_then(fs::read).or_fail("this program cannot read itself")?;
+                let build = version::build();
+                match build.stamp.or(stamp_of(&own).map(|(_, stamp)| stamp)) {
+                    _ if build.runs_hosts && system.ends_with(env::consts::ARCH) => Program::new(own),
+                    Some(stamp) => of_own_release(stamp, name).await?,
+                    None => {
+                        return Err(Failure::new(format!("this program does not run on {system}")).help(HELP));
+                    }
+                }
+            }
         };
         Ok(self.loaded.entry(name).or_insert(Arc::new(program)).clone())
     }
@@ -74,10 +90,35 @@ impl Program {
     }
 }
 
+/// Splits a program into the part that its checksum covers, and its stamp.
+fn stamp_of(program: &[u8]) -> Option<(&[u8], &str)> {
+    let mut windows = program.windows(STAMP_MARK.len()).rev().take(MAX_STAMP_BYTES);
+    let (body, end) =
+        program.split_at(program.len() - windows.position(|it| it == STAMP_MARK)? - STAMP_MARK.len());
+    Some((body, str::from_utf8(&end[STAMP_MARK.len()..]).ok()?.trim()))
+}
+
+fn checksum<'a>(sums: &'a str, name: &str) -> Option<&'a str> {
+    let mut entries = sums.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once(' '));
+    entries.find(|(_, file)| file.trim().trim_start_matches('*') == name).map(|(sum, _)| sum)
+}
+
+async fn of_own_release(stamp: &str, name: &str) -> Result<Program, Failure> {
+    let (release, sums) = stamp.split_once('\n').unwrap_or((stamp, ""));
+    let sum =
+        checksum(sums, name).ok_or_else(|| Failure::new(format!("{release} has no {name}")).help(HELP))?;
+    eprint(&format!("downloading {name} from {release}\n"));
+    let program = fetch(release, name).await?;
+    match stamp_of(&program).is_some_and(|(body, its)| its == stamp && Digest::of(body).hex() == sum) {
+        true => Ok(Program::new(program)),
+        false => Err(Failure::new(format!("{name} does not have the checksum that this program knows"))
+            .help("the download is damaged or was exchanged; try again, or name a copy that you trust with --from")),
+    }
+}
+
 async fn verified(release: &str, name: &str) -> Result<Program, Failure> {
     let sums = manifest::decode(fetch(release, "SHA256SUMS").await?).or_fail("SHA256SUMS is not a text")?;
-    let mut entries = sums.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once(' '));
-    let Some((sum, _)) = entries.find(|(_, file)| file.trim().trim_start_matches('*') == name) else {
+    let Some(sum) = checksum(&sums, name) else {
         return Err(Failure::new(format!("SHA256SUMS of the release does not list {name}")).help(HELP));
     };
     let program = Program::new(fetch(release, name).await?);
@@ -114,5 +155,28 @@ async fn fetch(release: &str, name: &str) -> Result<Vec<u8>, Failure> {
         true => Ok(output.stdout),
         false => Err(Failure::new(format!("cannot download {name}"))
             .because(String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_download_needs_the_checksum_and_the_stamp_of_this_program() {
+        let folder = tempfile::tempdir().unwrap();
+        let stamp =
+            format!("file://{}\n{}  wharf-linux-arm64", folder.path().display(), Digest::of(b"code").hex());
+        let accepts = async |body: &str, its_stamp: &str| {
+            let file = [body.as_bytes(), STAMP_MARK, its_stamp.as_bytes(), b"\n"].concat();
+            fs::write(folder.path().join("wharf-linux-arm64"), file).unwrap();
+            of_own_release(&stamp, "wharf-linux-arm64").await.is_ok()
+        };
+        assert!(accepts("code", &stamp).await);
+        assert!(!accepts("other code", &stamp).await);
+        assert!(!accepts("code", &stamp.replace("file:", "https:")).await);
+        assert!(
+            stamp_of(b"").is_none() && stamp_of(&[STAMP_MARK, &[b' '; MAX_STAMP_BYTES]].concat()).is_none()
+        );
     }
 }

@@ -1,0 +1,66 @@
+# Publishes a release for each tag such as v0.5.0. `deploy/release` runs the same scripts on one machine.
+#
+# All programs contain the checksums of those for hosts, so these are built first. That order, and the packages with their
+# systemd units, are the reasons against a generator such as `dist`.
+name: release
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: read
+
+env:
+  RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+
+jobs:
+  hosts:
+    strategy:
+      matrix:
+        include:
+          - {platform: linux-amd64, runner: ubuntu-24.04}
+          - {platform: linux-arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    env:
+      PLATFORM: ${{ matrix.platform }}
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
+      - run: deploy/releasing/check-tag "$GITHUB_REF_NAME"
+      - run: deploy/build "target/hosts/$PLATFORM" "$PLATFORM"
+      - uses: actions/upload-artifact@v4
+        with: {name: "hosts-${{ matrix.platform }}", path: target/hosts}
+
+  platforms:
+    needs: hosts
+    strategy:
+      matrix:
+        include:
+          - {platform: linux-amd64, runner: ubuntu-24.04}
+          - {platform: linux-arm64, runner: ubuntu-24.04-arm}
+          - {platform: macos-amd64, runner: macos-15-intel}
+          - {platform: macos-arm64, runner: macos-15}
+    runs-on: ${{ matrix.runner }}
+    env:
+      PLATFORM: ${{ matrix.platform }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {pattern: hosts-*, merge-multiple: true, path: target/hosts}
+      - run: deploy/releasing/platform "$PLATFORM" target/hosts target/published
+      - uses: actions/upload-artifact@v4
+        with: {name: "files-${{ matrix.platform }}", path: target/published}
+
+  publish:
+    needs: platforms
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {pattern: files-*, merge-multiple: true, path: target/published}
+      - run: deploy/releasing/index target/published
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/published/*
