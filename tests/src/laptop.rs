@@ -61,25 +61,52 @@ impl Laptop {
 
     /// Gives hosts an SSH server, and a stand-in for systemd.
     pub fn rent(&self, hosts: &Hosts) {
-        for number in hosts.all() {
-            let (host, logs) = (hosts.host(number), hosts.folder(number).display().to_string());
-            fs::copy(format!("{TOOLS}/systemctl"), host.path("/srv/systemctl")).expect("a file");
-            host.sh(&format!(
-                "{}
-                mkdir -p /opt/local/bin /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local; cd /usr/local/bin
-                mv /srv/systemctl .; printf '#!/bin/sh\\nshift 5; exec \"$@\"' >systemd-run; chmod 755 *
-                for daemon in server agent; do ln -s {logs}/$daemon.log /var/log/wharf-$daemon.service; done
-                usermod -p '*' root; ssh-keygen -A; /usr/sbin/sshd -f /dev/null",
-                self.admission()
-            ));
-        }
+        hosts.all().for_each(|number| self.rent_one(hosts, number));
+    }
+
+    fn rent_one(&self, hosts: &Hosts, number: u8) {
+        let (host, logs) = (hosts.host(number), hosts.folder(number).display().to_string());
+        fs::copy(format!("{TOOLS}/systemctl"), host.path("/srv/systemctl")).expect("a file");
+        host.sh(&format!(
+            "{}
+            mkdir -p /opt/local/bin /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local; cd /usr/local/bin
+            mv /srv/systemctl .; printf '#!/bin/sh\\nshift 5; exec \"$@\"' >systemd-run; chmod 755 *
+            for daemon in server agent; do ln -s {logs}/$daemon.log /var/log/wharf-$daemon.service; done
+            usermod -p '*' root; ssh-keygen -A; /usr/sbin/sshd -f /dev/null; sync --file-system /",
+            self.admission()
+        ));
+    }
+
+    /// Saves the time for compressing and sending the unoptimized program to a rented host.
+    pub fn seed(hosts: &Hosts, number: u8) {
+        let program = program().display().to_string();
+        hosts.host(number).sh(&format!(
+            "install -D {program} /usr/local/lib/wharf/$(openssl sha256 -r <{program} | cut -c1-64)"
+        ));
+    }
+
+    /// Gives a rented host a new system on an empty disk, as its provider would.
+    pub fn reinstall(&self, hosts: &Hosts, number: u8) {
+        hosts.host(number).lose_power();
+        let folder = std::env::var("PRIVATE_HOST").expect("tests run in a private host");
+        fs::remove_file(format!("{folder}/host-{number}.disk")).expect("the disk");
+        hosts.host(number).switch_on();
+        self.rent_one(hosts, number);
+        Laptop::seed(hosts, number);
+        self.ok(&format!("ssh-keygen -f known -R 10.77.0.1{number}"));
+    }
+
+    /// Switches a rented host on again.
+    pub fn restart(hosts: &Hosts, number: u8) {
+        hosts.host(number).switch_on();
+        hosts.host(number).sh(
+            "set -e; mkdir -p /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local; /usr/sbin/sshd -f /dev/null
+            for it in server agent; do [ ! -e /var/lib/wharf/$it ] || /usr/local/bin/systemctl enable wharf-$it || true; done",
+        );
     }
 
     /// Runs `work`, and restarts each rented host that `systemctl reboot` halts meanwhile. Returns those hosts in order.
     pub fn with_reboots(hosts: &Hosts, work: impl FnOnce()) -> Vec<u8> {
-        let start = "set -e; mkdir -p /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local
-            /usr/sbin/sshd -f /dev/null
-            for it in server agent; do [ ! -e /var/lib/wharf/$it ] || /usr/local/bin/systemctl enable wharf-$it; done";
         let (working, ended) = mpsc::channel::<()>();
         thread::scope(|scope| {
             let firmware = scope.spawn(move || {
@@ -87,8 +114,7 @@ impl Laptop {
                 while ended.recv_timeout(Duration::from_millis(100)) == Err(mpsc::RecvTimeoutError::Timeout) {
                     for number in hosts.all().filter(|it| hosts.host(*it).path("/run/halted").exists()) {
                         hosts.host(number).lose_power();
-                        hosts.host(number).switch_on();
-                        hosts.host(number).sh(start);
+                        Laptop::restart(hosts, number);
                         rebooted.push(number);
                     }
                 }
@@ -158,8 +184,8 @@ impl Laptop {
     }
 
     /// Upgrades the cluster of the hosts `a`, `b` and `c` while the site is visited, first to a program whose server does
-    /// not start. `upgrade` runs the second command.
-    pub fn check_upgrade(&self, address: &str, upgrade: impl Fn(&str)) {
+    /// not start. `level` is the cluster's feature level, and `upgrade` runs the second command.
+    pub fn check_upgrade(&self, address: &str, level: u32, upgrade: impl Fn(&str)) {
         self.deploy_site(address);
         let containers = || self.ok("wharf ps -n site -o 'jsonpath={[*].containers[0].pid}'");
         let before = containers();
@@ -177,12 +203,12 @@ impl Laptop {
             &["has its previous program again"],
         );
         self.ok("until wharf status && wharf cluster status | grep 'all reachable'; do ((++n < 60)); sleep 1; done");
-        self.says("wharf cluster status", 0, &["level    21"]);
+        self.says("wharf cluster status", 0, &[&format!("level    {level}")]);
         upgrade("wharf cluster upgrade");
         self.says(
             "wharf cluster status; ls .config/wharf/backups; wharf status",
             0,
-            &["level    23", "level-21.key"],
+            &["level    23", &format!("level-{level}.key")],
         );
         assert_eq!(containers(), before);
         assert!(

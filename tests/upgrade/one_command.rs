@@ -1,30 +1,47 @@
-//! `wharf cluster upgrade` of the release b0025df5, with a published dashboard.
+//! `wharf cluster upgrade` of earlier releases.
 
 use std::fs;
 
 use tests::{Hosts, hosts::FIRST_SERVER, laptop::Laptop};
 
-#[test]
-fn a_broken_program_is_taken_back_and_an_interrupted_upgrade_completes() {
+/// Returns a cluster of a release, and a laptop whose context knows its first host.
+fn cluster_of(release: &str) -> (Hosts, Laptop) {
     let hosts = Hosts::unjoined(3);
     let laptop = Laptop::new(
         "User root\nHost a\nHostName 10.77.0.11\nHost b\nHostName 10.77.0.12\nHost c\nHostName 10.77.0.13",
     );
     laptop.rent(&hosts);
     for host in hosts.all().map(|number| hosts.host(number)) {
-        fs::copy(
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../target/releases/b0025df5/wharf"),
-            host.path("/srv/old"),
-        )
-        .expect("the release");
+        let program = format!("{}/../target/releases/{release}/wharf", env!("CARGO_MANIFEST_DIR"));
+        fs::copy(program, host.path("/srv/old")).expect("the release");
         host.sh(r#"echo '{"Install": {"program": "/srv/old"}}' | PATH=/usr/local/bin:$PATH wharf host step"#);
     }
     laptop.ok(&format!(
         "ssh a wharf cluster init; for host in b c; do for role in server agent; do
             ssh $host wharf join --token $(ssh a wharf cluster token create --role $role) {FIRST_SERVER}; done; done
-        wharf host add a; ssh a wharf ui publish dash.test"
+        wharf host add a"
     ));
-    laptop.check_upgrade("10.77.0.11:443", |command| {
+    (hosts, laptop)
+}
+
+#[test]
+fn the_last_release_is_upgraded_without_a_failed_request_and_colleagues_keep_their_access() {
+    let (_hosts, laptop) = cluster_of("588be823");
+    laptop.ok("mkdir bob; cp config bob; ssh-keygen -q -t ed25519 -N '' -f bob/key
+        wharf token create bob --role viewer --ssh-key bob/key.pub >token");
+    laptop.check_upgrade("10.77.0.11:443", 22, |command| drop(laptop.ok(command)));
+    laptop.says(
+        "HOME=$HOME/bob XDG_RUNTIME_DIR=; wharf context add prod --address ssh://a <token; wharf host ls",
+        0,
+        &["root@10.77.0.11", "root@10.77.0.13"],
+    );
+}
+
+#[test]
+fn a_broken_program_is_taken_back_and_an_interrupted_upgrade_completes() {
+    let (_hosts, laptop) = cluster_of("b0025df5");
+    laptop.ok("ssh a wharf ui publish dash.test");
+    laptop.check_upgrade("10.77.0.11:443", 21, |command| {
         // All hosts have the new program at the first confirmation.
         laptop.ok(&format!("until ssh c ls /usr/local/bin/wharf.previous; do ((++n < 9)); INTERRUPT=1 {command} || true; done"));
         laptop.says(&format!("INTERRUPT=1 {command} || wharf cluster status"), 0, &["level    21"]);

@@ -62,6 +62,8 @@ fn one_command_upgrades_the_packages_of_the_last_release() {
     cluster.add_servers();
     let laptop = admit(cluster.machines());
     laptop.ok("ssh a wharf token create alice --role admin | wharf context add prod --address ssh://a --address ssh://b");
-    laptop.check_upgrade(&cluster.machine(1).forwarded(443).to_string(), |command| drop(laptop.ok(command)));
+    laptop.check_upgrade(&cluster.machine(1).forwarded(443).to_string(), 21, |command| {
+        drop(laptop.ok(command))
+    });
     laptop.says("wharf host rm vm-3; ssh c dpkg -s wharf", 0, &["deinstall"]);
 }

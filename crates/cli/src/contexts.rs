@@ -12,7 +12,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use client::RemoteCluster;
+use client::{KnownServers, RemoteCluster};
+use dial::ssh;
+use model::Digest;
 use serde::{Deserialize, Serialize};
 use trust::token::access::AccessTokenText;
 use zeroize::Zeroizing;
@@ -45,7 +47,8 @@ pub struct Context {
     /// A file with the access token, read by each command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
-    /// The SSH destination of each host that a command has reached, by its name in the cluster.
+    /// The SSH destination of each host as this user writes it, by its name in the cluster. It takes precedence over the
+    /// one that the cluster stores.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, String>,
 }
@@ -143,7 +146,42 @@ impl Context {
                 ca.parse().map_err(|error: trust::certificate::PinError| failed().caused_by(error))?
             }
         };
-        Ok(RemoteCluster { selected_by, addresses, token, pin })
+        // A restored copy of a cluster has the same id and tokens, but other addresses.
+        let id = Digest::of(format!("{} {}", token.id(), addresses.join(",")).as_bytes());
+        let known_servers =
+            path().ok().map(|it| KnownServers::at(it.with_file_name("servers").join(&id.hex()[..16])));
+        let known = known_servers.as_ref().map(KnownServers::read).unwrap_or_default();
+        let addresses = self.follow(addresses, &known);
+        Ok(RemoteCluster { selected_by, addresses, token, pin, known_servers })
+    }
+
+    /// Adds the present servers to the named addresses, with SSH or without it as those are. `known` has the name of a
+    /// server with each address.
+    fn follow(&self, named: Vec<String>, known: &[(String, String)]) -> Vec<String> {
+        let destination = |address: &str| ssh::parse(address).map(|(destination, _)| destination.to_owned());
+        let uses =
+            |address: &str| named.iter().any(|it| ssh::parse(it).is_some() == ssh::parse(address).is_some());
+        let as_user_writes =
+            |(name, address): &(String, String)| match (self.hosts.get(name), ssh::parse(address)) {
+                (Some(own), Some((_, server))) => ssh::address(own, server),
+                (None, _) | (_, None) => address.clone(),
+            };
+        let present = Vec::from_iter(known.iter().map(as_user_writes).filter(|it| uses(it)));
+        // Addresses that the user has typed keep their place.
+        let is_former = |address: &String| {
+            let is_from_wharf =
+                |it: String| self.addresses.is_empty() || self.hosts.values().any(|own| *own == it);
+            destination(address).is_some_and(is_from_wharf)
+                && !present.contains(address)
+                && present.iter().any(|it| ssh::parse(it).is_some())
+        };
+        let (former, kept): (Vec<_>, Vec<_>) = named.iter().cloned().partition(is_former);
+        let (with_ssh, direct): (Vec<_>, Vec<_>) =
+            present.iter().filter(|it| !kept.contains(it)).cloned().partition(|it| ssh::parse(it).is_some());
+        let mut all = kept;
+        let end_of_ssh = all.iter().rposition(|it| ssh::parse(it).is_some()).map_or(0, |at| at + 1);
+        all.splice(end_of_ssh..end_of_ssh, with_ssh);
+        [all, direct, former].concat()
     }
 }
 
@@ -221,6 +259,24 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("its mode");
         let refused = Contexts::read_from(&path).expect_err("others can read it").render();
         assert!(refused.contains("chmod 600"), "{refused}");
+    }
+
+    #[test]
+    fn addresses_follow_the_servers_of_the_cluster() {
+        let follow = |context: &Context, named: &str, known: &str| {
+            let known = known.split_whitespace().filter_map(|it| it.split_once('='));
+            let known = Vec::from_iter(known.map(|(name, address)| (name.to_owned(), address.to_owned())));
+            context.follow(named.split(' ').map(str::to_owned).collect(), &known).join(" ")
+        };
+        let (of_token, known) = (Context::default(), "b=ssh://u@b c=ssh://u@c b=b:1 c=c:1");
+        assert_eq!(follow(&of_token, "ssh://u@a a:1", ""), "ssh://u@a a:1");
+        assert_eq!(follow(&of_token, "ssh://u@a a:1", known), "ssh://u@b ssh://u@c a:1 b:1 c:1 ssh://u@a");
+        assert_eq!(follow(&of_token, "lb:1 b:1", known), "lb:1 b:1 c:1");
+
+        let hosts = [("a", "one"), ("b", "two")].map(|(name, own)| (name.to_owned(), own.to_owned())).into();
+        let of_admin = Context { addresses: vec![String::new()], hosts, ..Context::default() };
+        assert_eq!(follow(&of_admin, "ssh://one ssh://two", known), "ssh://two ssh://u@c ssh://one");
+        assert_eq!(follow(&of_admin, "ssh://typed", known), "ssh://typed ssh://two ssh://u@c");
     }
 
     #[test]

@@ -57,7 +57,13 @@ pub async fn for_this_process(
     }
     let (token, lifetime) = log_in(&locator, namespace.as_ref()).await?;
     let (id, addresses) = (token.id(), locator.addresses.clone());
-    let cluster = RemoteCluster { selected_by: selected_by.to_owned(), addresses, token, pin: locator.pin };
+    let cluster = RemoteCluster {
+        selected_by: selected_by.to_owned(),
+        addresses,
+        token,
+        pin: locator.pin,
+        known_servers: None,
+    };
     logins.insert(namespace.clone(), cluster.clone());
     tokio::spawn(extend(locator, namespace, id, lifetime));
     Ok(cluster)

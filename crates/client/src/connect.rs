@@ -34,6 +34,7 @@ use trust::{
 use zeroize::Zeroizing;
 
 use crate::{
+    KnownServers,
     error::Error,
     retry::{OnWait, RetryChannel},
     server_pool::{ServerPool, Unreachable, root_cause},
@@ -62,6 +63,8 @@ pub struct RemoteCluster {
     pub token: AccessTokenText,
     /// The SHA-256 of the CA's public key.
     pub pin: Pin,
+    /// The place for the addresses that the servers name, if later commands can use them.
+    pub known_servers: Option<KnownServers>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -126,7 +129,11 @@ impl Client {
             ConnectionTarget::Socket(socket) => explain_unreachable(socket, unreachable),
             ConnectionTarget::Remote(cluster) => unreachable.into_error(&cluster.selected_by),
         })?;
-        Ok(Client::over(RetryChannel { headers, ..RetryChannel::new(pool, options.on_wait) }))
+        let known_servers = match target {
+            ConnectionTarget::Socket(_) => None,
+            ConnectionTarget::Remote(cluster) => cluster.known_servers.clone(),
+        };
+        Ok(Client::over(RetryChannel { headers, known_servers, ..RetryChannel::new(pool, options.on_wait) }))
     }
 
     pub(crate) fn over(channel: RetryChannel) -> Client {
@@ -263,9 +270,9 @@ pub(crate) fn tls_pool(cluster: ClusterId, pin: Pin, addresses: &[String]) -> Re
 }
 
 fn explain_unreachable(socket: &Path, unreachable: Unreachable) -> Error {
-    const HELP: &str = "start a local cluster with `wharf dev`, name another socket with --socket or \
-                        WHARF_SOCKET, or add a remote cluster with `wharf context add`; a CI job needs a value in \
-                        WHARF_TOKEN or WHARF_CLUSTER";
+    const HELP: &str = "create a cluster with `wharf host add root@HOST`, or a local one with `wharf dev`. For one that \
+                        exists, use `wharf context add` or --socket; a CI job needs a value in WHARF_TOKEN or \
+                        WHARF_CLUSTER";
     let failure = Error::new(format!("no server answers at {}", socket.display()));
     let Some(error) = unreachable.tried.first() else { return failure.help(HELP) };
     let Some(io) = io_error(error) else {

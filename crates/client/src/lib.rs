@@ -5,6 +5,7 @@
 
 mod connect;
 mod error;
+mod known_servers;
 mod long_lived;
 mod metadata;
 mod methods;
@@ -45,4 +46,5 @@ pub use connect::{
     RemoteCluster, join_client, login_client,
 };
 pub use error::Error;
+pub use known_servers::KnownServers;
 pub use retry::OnWait;

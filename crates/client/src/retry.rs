@@ -24,6 +24,7 @@ use std::{
 use backoff::Backoff;
 use http_body_util::{BodyExt as _, Full};
 use proto::{
+    SERVERS_HEADER,
     reason::{reason_of, refuse},
     v1::Reason,
 };
@@ -39,6 +40,7 @@ use tonic::{
 use tower::ServiceExt as _;
 
 use crate::{
+    KnownServers,
     methods::{
         Idempotency::{self, Idempotent},
         Method,
@@ -65,11 +67,13 @@ pub struct RetryChannel {
     pub(crate) headers: HeaderMap,
     pub(crate) on_wait: OnWait,
     pub(crate) is_patient: bool,
+    /// Requests ask for [`SERVERS_HEADER`] until an answer has it.
+    pub(crate) known_servers: Option<KnownServers>,
 }
 
 impl RetryChannel {
     pub(crate) fn new(pool: ServerPool, on_wait: OnWait) -> RetryChannel {
-        RetryChannel { pool, headers: HeaderMap::new(), on_wait, is_patient: false }
+        RetryChannel { pool, headers: HeaderMap::new(), on_wait, is_patient: false, known_servers: None }
     }
 }
 
@@ -97,14 +101,22 @@ impl Service<http::Request<Body>> for RetryChannel {
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let (pool, on_wait, is_patient) = (self.pool.clone(), self.on_wait, self.is_patient);
         request.headers_mut().extend(self.headers.clone());
+        let outdated = self.known_servers.clone().filter(|known| !known.is_updated());
+        if outdated.is_some() {
+            request.headers_mut().insert(SERVERS_HEADER, http::HeaderValue::from_static("1"));
+        }
         Box::pin(async move {
-            match Method::at(request.uri().path()) {
+            let answer = match Method::at(request.uri().path()) {
                 Some(Method::Unary(idempotency) | Method::ServerStream(idempotency)) => {
                     let is_patient = is_patient && idempotency == Idempotent;
                     send_with_retries(&pool, request, idempotency, is_patient, on_wait).await
                 }
                 Some(Method::ClientStream) | None => send_once(&pool, request).await,
+            }?;
+            if let Some((known, list)) = outdated.zip(answer.headers().get(SERVERS_HEADER)) {
+                known.update(list.as_bytes());
             }
+            Ok(answer)
         })
     }
 }

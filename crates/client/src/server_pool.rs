@@ -4,14 +4,18 @@
 //! the first connection that succeeds until it breaks. Concurrent requests share one attempt to connect.
 
 use std::{
+    collections::VecDeque,
     error::Error as StdError,
     fmt,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
-use dial::{DialError, ServerEndpoint, Timeouts, dial};
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use dial::{DialError, ServerEndpoint, Timeouts, dial_with, ssh::Login};
+use futures_util::{
+    FutureExt as _,
+    stream::{FuturesUnordered, StreamExt as _},
+};
 use parking_lot::{Mutex, MutexGuard};
 use tonic::transport::Channel;
 
@@ -21,8 +25,8 @@ const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(5), silence: 
 /// The delay before the next endpoint is tried in parallel. A host that is switched off sends no refusal, so waiting
 /// for [`TIMEOUTS`] would delay every command.
 const STAGGER: Duration = Duration::from_millis(250);
-/// `ssh` can ask questions, so it starts only when other endpoints have had enough time, and for one host at a time.
-const STAGGER_BEFORE_SSH: Duration = Duration::from_millis(1_500);
+/// The same before and after an endpoint with SSH, whose login takes longer, and costs more.
+const SSH_STAGGER: Duration = Duration::from_millis(800);
 
 /// The servers of one cluster. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -82,11 +86,16 @@ pub fn root_cause(error: &DialError) -> String {
     last.to_string()
 }
 
+/// Whether `ssh` has not reached the host. It has the same exit code for all failures.
+fn is_unreachable(error: &DialError) -> bool {
+    root_cause(error).starts_with("ssh: connect to host")
+}
+
 impl ServerPool {
     pub fn new(mut endpoints: Vec<ServerEndpoint>) -> ServerPool {
         // An open connection shows which host has answered the last command.
         endpoints
-            .sort_by_cached_key(|endpoint| !endpoint.ssh_destination().is_some_and(dial::ssh::is_connected));
+            .sort_by_cached_key(|endpoint| !endpoint.ssh_destination().is_some_and(dial::ssh::was_reached));
         ServerPool {
             named: endpoints.len(),
             endpoints: Arc::new(Mutex::new(endpoints)),
@@ -187,30 +196,35 @@ impl ServerPool {
     }
 
     /// Returns the first connection that succeeds, with the index of its endpoint.
+    ///
+    /// `ssh` may ask questions only if it starts alone. Otherwise it gets a second attempt when all others have failed.
     async fn connect(&self, first: usize) -> Result<(usize, Channel), Unreachable> {
         let endpoints = self.endpoints.lock().clone();
         let count = endpoints.len();
         let mut untried = (0..count).map(|offset| (first + offset) % count).peekable();
-        let is_ssh = |index: &usize| endpoints[*index].ssh_destination().is_some();
+        let is_ssh = |index: usize| endpoints[index].ssh_destination().is_some();
+        let attempt = |index: usize, login| {
+            dial_with(endpoints[index].clone(), TIMEOUTS, login).map(move |result| (index, login, result))
+        };
         let mut dialling = FuturesUnordered::new();
-        let mut tried = Vec::new();
+        let (mut tried, mut needs_person) = (Vec::new(), VecDeque::new());
         loop {
-            while let Some(index) = untried.next_if(is_ssh) {
-                match dial(endpoints[index].clone(), TIMEOUTS).await {
-                    Ok(channel) => return Ok((index, channel)),
-                    Err(error) => tried.push(error),
-                }
-            }
-            if let Some(index) = untried.next() {
-                let endpoint = endpoints[index].clone();
-                dialling.push(async move { dial(endpoint, TIMEOUTS).await.map(|channel| (index, channel)) });
-            }
-            let pause = untried
-                .peek()
-                .map_or(Duration::MAX, |next| if is_ssh(next) { STAGGER_BEFORE_SSH } else { STAGGER });
+            let next = untried.next().or_else(|| needs_person.pop_front_if(|_| dialling.is_empty()));
+            let login = if dialling.is_empty() { Login::Attended } else { Login::Unattended };
+            dialling.extend(next.map(|index| attempt(index, login)));
+            let pause = match untried.peek() {
+                None => Duration::MAX,
+                Some(following) if is_ssh(*following) || next.is_some_and(is_ssh) => SSH_STAGGER,
+                Some(_) => STAGGER,
+            };
             match tokio::time::timeout(pause, dialling.next()).await {
-                Ok(Some(Ok(connected))) => return Ok(connected),
-                Ok(Some(Err(error))) => tried.push(error),
+                Ok(Some((index, _, Ok(channel)))) => return Ok((index, channel)),
+                Ok(Some((index, Login::Unattended, Err(error))))
+                    if is_ssh(index) && !is_unreachable(&error) =>
+                {
+                    needs_person.push_back(index);
+                }
+                Ok(Some((.., Err(error)))) => tried.push(error),
                 Ok(None) => return Err(Unreachable { tried: tried.into() }),
                 Err(_) => {}
             }

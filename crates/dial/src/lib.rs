@@ -108,16 +108,23 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 
 /// Connects to a server. If the connection ends, the channel reconnects with the next call.
 pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, DialError> {
-    let is_ssh = way.ssh_destination().is_some();
-    let patience = if is_ssh { Timeouts { connect: ssh::TIMEOUT, ..patience } } else { patience };
+    dial_with(way, patience, ssh::Login::Attended).await
+}
+
+/// Like [`dial`], with a choice for addresses with SSH. Those have their own limits for connecting, because a person
+/// may have to log in.
+pub async fn dial_with(
+    way: ServerEndpoint,
+    patience: Timeouts,
+    login: ssh::Login,
+) -> Result<Channel, DialError> {
     let endpoint = Endpoint::from_static("http://wharf.internal")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect_timeout(patience.connect)
         .http2_keep_alive_interval(patience.silence)
         .keep_alive_timeout(patience.silence)
         .keep_alive_while_idle(true);
-    let shown = way.to_string();
+    let (shown, is_ssh) = (way.to_string(), way.ssh_destination().is_some());
     let connect = async {
         match way {
             ServerEndpoint::Socket(path) => {
@@ -125,23 +132,24 @@ pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, Di
                     let path = path.clone();
                     async move { UnixStream::connect(path).await.map(TokioIo::new) }
                 });
-                endpoint.connect_with_connector(connect).await
+                endpoint.connect_timeout(patience.connect).connect_with_connector(connect).await
             }
             ServerEndpoint::Tls { address, name, config } if is_ssh => {
                 let connect = move |_: Uri| {
-                    ssh::connect(address.clone(), name.clone(), config.clone().into()).map_ok(TokioIo::new)
+                    ssh::tunnel::connect(address.clone(), name.clone(), config.clone().into(), login)
+                        .map_ok(TokioIo::new)
                 };
                 endpoint.connect_with_connector(service_fn(connect)).await
             }
             ServerEndpoint::Tls { address, name, config } => {
                 let connect =
                     service_fn(move |_: Uri| over_any(address.clone(), name.clone(), config.clone()));
-                endpoint.connect_with_connector(connect).await
+                endpoint.connect_timeout(patience.connect).connect_with_connector(connect).await
             }
         }
     };
     let failed = |source| DialError { way: shown.clone(), source };
-    match tokio::time::timeout(patience.connect, connect).await {
+    match tokio::time::timeout(if is_ssh { Duration::MAX } else { patience.connect }, connect).await {
         Ok(connected) => connected.map_err(|error| {
             // tonic wraps the TLS error several times, so that its text does not tell why a certificate was rejected.
             let meaning = explain(&error).map(Into::into);

@@ -110,5 +110,13 @@ pub fn remove() -> Result<(), Failure> {
     };
     let output = removed.or_fail("cannot uninstall wharf")?;
     cli::report(&String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));
+    remove_ssh_keys();
     if output.status.success() { Ok(()) } else { Err(Failure::new("cannot uninstall wharf")) }
+}
+
+/// Removes the keys of colleagues, which a stopped server no longer maintains.
+pub fn remove_ssh_keys() {
+    if let Err(error) = server::access::ssh_keys::remove_all(Path::new("/var/lib/wharf/server")) {
+        cli::report(&format!("warning: the SSH keys of access tokens stay in authorized_keys: {error}\n"));
+    }
 }

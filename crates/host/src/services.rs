@@ -48,15 +48,16 @@ pub async fn restart(role: HostRole) -> Result<(), Failure> {
 }
 
 pub async fn systemctl(args: &[&str]) -> Result<String, Failure> {
-    let output = Command::new("systemctl")
-        .args(args)
-        .stdin(Stdio::null())
-        .output()
-        .await
-        .or_fail("cannot run systemctl")?;
+    output_of("systemctl", args).await
+}
+
+/// Runs a program of the system, and returns its output in English.
+pub async fn output_of(program: &str, args: &[&str]) -> Result<String, Failure> {
+    let output = Command::new(program).args(args).env("LC_ALL", "C").stdin(Stdio::null()).output().await;
+    let output = output.or_fail(format!("cannot run {program}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(Failure::new(format!("`systemctl {}` has failed", args.join(" ")))
+        false => Err(Failure::new(format!("`{program} {}` has failed", args.join(" ")))
             .because(String::from_utf8_lossy(&output.stderr).trim())),
     }
 }

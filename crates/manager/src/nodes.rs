@@ -139,6 +139,7 @@ impl NodeRequest {
                 NodeChange::Drain { deadline: within.map(|within| now + within), reason }
             }
             NodeRequest::Label { set, unset } => NodeChange::Label { set, unset },
+            NodeRequest::Ssh { address } => NodeChange::Ssh { address },
             NodeRequest::Remove { force } => NodeChange::Remove { force },
         }
     }

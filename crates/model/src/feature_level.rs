@@ -150,6 +150,8 @@ impl FeatureLevel {
     pub const REPAIRS: FeatureLevel = FeatureLevel(23);
     /// Members and their primary, recoveries after the loss of a node, and the DNS records of routes.
     pub const FAILOVER: FeatureLevel = FeatureLevel(23);
+    /// The SSH addresses of nodes, and the SSH keys of access tokens. Only servers need this level.
+    pub const SSH_ACCESS: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

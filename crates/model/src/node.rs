@@ -202,6 +202,8 @@ pub struct Node {
     /// Set by the leader when the node has been unreachable for too long, and its replicas are replaced. Cleared when
     /// the node returns.
     pub down_since: Option<Timestamp>,
+    /// The address at which administrators reach the host, in the form `ssh://USER@HOST[:PORT][/SERVER]`.
+    pub ssh_address: Option<String>,
     pub registered_at: Timestamp,
     pub version: Version,
 }
@@ -232,8 +234,16 @@ impl Node {
     pub const RESERVED_LABEL: &'static str = "wharf/reserved";
 
     pub fn new(info: NodeInfo, registered_at: Timestamp, version: Version) -> Node {
-        let (labels, scheduling, down_since) = (BTreeMap::new(), Scheduling::Open, None);
-        Node { subnet: info.subnet, info, labels, scheduling, down_since, registered_at, version }
+        Node {
+            subnet: info.subnet,
+            info,
+            labels: BTreeMap::new(),
+            scheduling: Scheduling::Open,
+            down_since: None,
+            ssh_address: None,
+            registered_at,
+            version,
+        }
     }
 
     /// Returns the labels that scheduling uses: those of the agent with the changes by users, and the node's name and

@@ -131,13 +131,16 @@ pub struct AccessToken {
     pub expires_at: Option<Timestamp>,
     /// The CI job that got the token for its ID token.
     pub job: Option<crate::JobIdentity>,
+    /// The type and the text of a public SSH key, which may reach the servers while the token is valid.
+    pub ssh_key: Option<String>,
 }
 
 impl AccessToken {
     /// Returns the feature level of servers that can store the token.
     pub fn needs(&self) -> crate::FeatureLevel {
         let of_job = self.job.as_ref().map(|_| crate::FeatureLevel::AUTHORS);
-        self.binding.needs().max(of_job.unwrap_or_default())
+        let of_key = self.ssh_key.as_ref().map(|_| crate::FeatureLevel::SSH_ACCESS);
+        self.binding.needs().max(of_job.max(of_key).unwrap_or_default())
     }
 }
 

@@ -55,6 +55,7 @@ mod tests {
             created_at: Timestamp(days.start * DAY),
             expires_at: Some(Timestamp(days.end * DAY)),
             job: None,
+            ssh_key: None,
         }
     }
 

@@ -72,3 +72,7 @@ pub use values::{values_from_wire, values_to_wire};
 
 /// The largest gRPC message in bytes. The largest ones are the assignments of a big node and an apply of many services.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
+
+/// The header with which a user's request asks for the addresses of all servers. In the response, it has entries of the
+/// form `NAME=ADDRESS`, with commas between them. So clients follow changes of the cluster without a call of their own.
+pub const SERVERS_HEADER: &str = "wharf-servers";

@@ -48,6 +48,7 @@ table::conversions! {
         info: required,
         labels as labels and hidden_labels: with(|all| labels_to_wire(all), |wire| labels_from_wire(wire)),
         scheduling: oneof,
+        ssh_address: same,
         down_since as down_since_unix_ms: optional_newtype(Timestamp),
         registered_at as registered_at_unix_ms: newtype(Timestamp),
         version: newtype(Version),
@@ -89,6 +90,7 @@ table::oneofs! {
             reason: same,
         } => Drain(node_change::Drain),
         Label { set: same, unset: each(same) } => Label(node_change::Label),
+        Ssh { address: same } => Ssh(node_change::Ssh),
         Remove { force: same } => Remove(node_change::Remove),
     }
 }

@@ -85,6 +85,7 @@ table::conversions! {
         expires_at as expires_at_unix_ms: optional_newtype(Timestamp),
         created_at as created_at_unix_ms: newtype(Timestamp),
         job: optional,
+        ssh_key: same,
     }
     RegistryLogin as v1::RegistryLogin {
         namespace: parsed,

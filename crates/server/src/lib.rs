@@ -48,7 +48,11 @@ pub mod recovery;
 mod tasks;
 mod web;
 
-use std::{future::Future, path::PathBuf, time::Duration};
+use std::{
+    future::Future,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use consensus::Recovered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -183,7 +187,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     let relays = Relays::default();
     let finder = Finder::new(event_loop.clone(), relays.clone(), member.as_ref(), data_dir.clone());
     let leader = Leader::new(event_loop.clone(), relays, audit.clone(), finder, cluster);
-    let mut tasks = start_lasting_tasks(&leader, member.as_ref());
+    let mut tasks = start_lasting_tasks(&leader, member.as_ref(), &data_dir);
     if member.as_ref().is_some_and(|member| matches!(member.config.start_mode, StartMode::Bootstrap)) {
         tokio::spawn(cluster::bootstrap::commit_initial_state(data_dir.clone(), event_loop.clone()));
     }
@@ -223,7 +227,11 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
 }
 
 /// Starts the tasks without which the server must not continue. One that ends returns its purpose.
-fn start_lasting_tasks(leader: &Leader, member: Option<&LocalMember>) -> JoinSet<&'static str> {
+fn start_lasting_tasks(
+    leader: &Leader,
+    member: Option<&LocalMember>,
+    data_dir: &Path,
+) -> JoinSet<&'static str> {
     let (mut tasks, event_loop) = (JoinSet::new(), || leader.event_loop.clone());
     tasks.spawn(leader.clone().run().map(|()| "the loops of the leader"));
     tasks.spawn(notify_watchdog(event_loop()).map(|()| "the watchdog"));
@@ -239,6 +247,8 @@ fn start_lasting_tasks(leader: &Leader, member: Option<&LocalMember>) -> JoinSet
         tasks.spawn(web.map(|()| "the certificate for HTTP clients"));
         tasks.spawn(member.announcer().find_addresses(event_loop()).map(|()| "the search for addresses"));
         tasks.spawn(member.announcer().run(event_loop()).map(|()| "announcements"));
+        let keys = access::ssh_keys::keep(MemberId(member.id()), data_dir.to_owned(), event_loop());
+        tasks.spawn(keys.map(|()| "the SSH keys of tokens"));
     }
     tasks
 }

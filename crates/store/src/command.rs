@@ -325,6 +325,10 @@ pub enum NodeChange {
         set: BTreeMap<String, String>,
         unset: BTreeSet<String>,
     },
+    /// Sets [`Node::ssh_address`].
+    Ssh {
+        address: String,
+    },
     /// Removes the node with its replicas. Unless forced, the node must be down or drained.
     Remove {
         force: bool,
@@ -337,6 +341,7 @@ impl NodeChange {
             NodeChange::Label { set, .. } if set.contains_key(Node::RESERVED_LABEL) => {
                 FeatureLevel::SLOT_TARGETS
             }
+            NodeChange::Ssh { .. } => FeatureLevel::SSH_ACCESS,
             NodeChange::Down { .. }
             | NodeChange::Up
             | NodeChange::Cordon { .. }

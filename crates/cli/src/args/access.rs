@@ -67,7 +67,7 @@ pub struct NewAccess {
     /// addresses that servers use among themselves
     #[arg(long = "address", value_name = "HOST:PORT")]
     pub addresses: Vec<String>,
-    /// Public SSH key of the token's user. It gives access to wharf on the servers of your context, but no shell
+    /// Public SSH key of the token's user. While the token is valid, it gives access to wharf on all servers, but no shell
     #[arg(long, value_name = "FILE", conflicts_with = "addresses")]
     pub ssh_key: Option<PathBuf>,
 }
@@ -140,6 +140,15 @@ pub enum Context {
         name: Option<String>,
         #[command(flatten)]
         format: OutputFormat,
+    },
+    /// Give a context another name
+    Rename {
+        /// Present name of the context
+        #[arg(add = completion::contexts())]
+        name: String,
+        /// New name
+        #[arg(value_parser = read_name)]
+        new_name: Name,
     },
     /// Remove a context; its access token remains valid until it is revoked
     Rm {

@@ -181,7 +181,7 @@ fn cluster_of_token(text: &str) -> Result<RemoteCluster, Failure> {
         return Err(failure.help("create one that does: `wharf token create --address HOST:PORT`"));
     }
     let (addresses, pin) = (token.addresses.clone(), token.token.pin);
-    Ok(RemoteCluster { selected_by: TOKEN_VARIABLE.to_owned(), addresses, token, pin })
+    Ok(RemoteCluster { selected_by: TOKEN_VARIABLE.to_owned(), addresses, token, pin, known_servers: None })
 }
 
 #[cfg(test)]

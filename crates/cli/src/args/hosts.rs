@@ -6,18 +6,23 @@ use clap::{Args, Subcommand};
 use dial::ssh;
 use model::Name;
 
-use super::{OutputFormat, target::read_name, value::read_duration};
+use super::{ListOptions, OutputFormat, target::read_name, value::read_duration};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Host {
     /// Examine hosts, install wharf on them, and create or extend the cluster
     #[command(
         after_help = "The hosts need systemd, and a login as root or with sudo. They join the cluster of the current \
-        context, if there is one. After an interruption, run the same command again.\n\n\
+        context, if there is one. A host that was installed again replaces its former self. After an interruption, run the same command again.\n\n\
         Example:\n  wharf host add root@a.example root@b.example ubuntu@c.example"
     )]
     Add(Add),
-    /// Drain a host, remove its node and server, and uninstall wharf from it
+    /// List the hosts with their roles, versions and SSH destinations
+    Ls {
+        #[command(flatten)]
+        list: ListOptions,
+    },
+    /// Drain a host, remove its node and server, and uninstall wharf from it; or remove a lost host
     Rm {
         /// Name in the cluster, or destination of ssh
         #[arg(value_parser = destination)]
@@ -56,6 +61,9 @@ pub struct Add {
     /// Destinations of ssh: [USER@]HOST[:PORT], or an alias
     #[arg(required = true, value_name = "HOST", value_parser = destination)]
     pub hosts: Vec<String>,
+    /// Name in the cluster, once for each host. By default its host name. With the name of a lost host, it replaces that
+    #[arg(long = "name", value_name = "NAME", value_delimiter = ',', value_parser = read_name)]
+    pub names: Vec<Name>,
     /// Create another cluster, and a context with this name
     #[arg(long, value_name = "NAME", value_parser = read_name)]
     pub new: Option<Name>,
@@ -86,16 +94,19 @@ pub struct Reboot {
 
 #[derive(Clone, Debug, Args)]
 pub struct Upgrade {
-    /// Destinations of ssh for the hosts that the context does not know yet
+    /// Destinations of ssh for the hosts that `wharf host ls` shows without one, or that you reach otherwise
     #[arg(value_name = "HOST", value_parser = destination)]
     pub hosts: Vec<String>,
+    /// Also replace programs that are newer
+    #[arg(long)]
+    pub downgrade: bool,
     #[command(flatten)]
     pub options: Options,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Release with the programs for the hosts. By default, they get this program
+    /// Release with the programs for the hosts. By default, they get this program, or the one of its release
     #[arg(long, value_name = "FOLDER|URL", env = "WHARF_RELEASE", hide_env_values = true)]
     pub from: Option<String>,
     /// Only show the plan

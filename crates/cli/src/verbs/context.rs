@@ -30,6 +30,7 @@ pub fn run(verb: args::Context) -> Result<Code, Failure> {
         }
         args::Context::Ls { list: options } => options.print(list(&Contexts::read()?, &options)?)?,
         args::Context::Show { name, format } => show(name, &format.output)?,
+        args::Context::Rename { name, new_name } => rename(name, new_name.to_string())?,
         args::Context::Rm { name } => {
             let mut known = Contexts::read()?;
             known.get(&name)?;
@@ -77,6 +78,22 @@ fn add(add: args::AddContext) -> Result<(), Failure> {
     };
     let (cluster, addresses) = (remote.token.token.cluster, remote.addresses.join(", "));
     say(format_args!("context {name} added for cluster {cluster} at {addresses}; {how}"));
+    Ok(())
+}
+
+fn rename(name: String, new_name: String) -> Result<(), Failure> {
+    let mut known = Contexts::read()?;
+    let context = known.get(&name)?.clone();
+    known.contexts.remove(&name);
+    if known.contexts.insert(new_name.clone(), context).is_some() {
+        let failure = Failure::new(format!("the context {new_name} already exists"));
+        return Err(failure.help("remove it with `wharf context rm`, or choose another name"));
+    }
+    if known.current.as_ref() == Some(&name) {
+        known.current = Some(new_name.clone());
+    }
+    known.write()?;
+    say(format_args!("context {name} renamed to {new_name}"));
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 //! interrupted one. Start at `add`.
 
 mod add;
+mod list;
 mod loss;
 mod reboot;
 mod remove;
@@ -12,8 +13,10 @@ pub mod upgrade;
 
 pub mod guests;
 
+mod departure;
 mod plan;
 mod ports;
+mod preparation;
 
 mod cluster;
 mod programs;
@@ -37,6 +40,7 @@ use crate::{
 pub async fn run(global: &Global, verb: Host) -> Result<Code, Failure> {
     match verb {
         Host::Add(args) => add::run(global, args).await,
+        Host::Ls { list } => list::run(global, &list).await,
         Host::Rm { host, options } => remove::run(global, &host, &options).await,
         Host::Reboot(args) => reboot::run(global, args).await,
         Host::Loss { hosts, format } => loss::run(global, hosts, &format.output).await,

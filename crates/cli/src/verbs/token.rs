@@ -41,9 +41,9 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
         [] => Scope::Everywhere,
         names => Scope::Namespaces(names.iter().cloned().collect()),
     };
-    let through_ssh = match &new.ssh_key {
+    let guest = match &new.ssh_key {
         Some(key) => super::hosts::guests::admit(global, key).await?,
-        None => Vec::new(),
+        None => Default::default(),
     };
     let request = v1::CreateAccessTokenRequest {
         name: new.name.to_string(),
@@ -51,6 +51,7 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
         namespaces: proto::trust::namespaces(&scope),
         expires_after_ms: new.expires.map(|after| after.as_millis() as u64),
         addresses: new.addresses,
+        ssh_key: guest.key,
     };
     let binding = RoleBinding { role, scope };
     if binding.needs() > model::FeatureLevel::FIRST {
@@ -67,7 +68,7 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
         eprint("note: this token can read the secrets of all namespaces; limit it with --namespace\n");
     }
     let mut token = AccessTokenText::parse(&made.token).or_fail("the answer of the server is invalid")?;
-    token.addresses.splice(..0, through_ssh);
+    token.addresses.splice(..0, guest.addresses);
     // The token is the only output, so that scripts can use it.
     print(&format!("{}\n", *token.reveal()))
 }

@@ -1,6 +1,7 @@
 //! `wharf host step`: executes one of the [`cli::steps`] on this host.
 
 mod examine;
+mod firewall;
 mod ports;
 
 use std::{
@@ -22,7 +23,7 @@ use serde_json::json;
 use trust::token::join::JoinTokenText;
 
 use super::join::{self, default_data};
-use crate::{installation, services};
+use crate::{installation, membership::trust_dir, services};
 
 pub async fn run(global: &Global) -> Result<Code, Failure> {
     let mut line = String::new();
@@ -36,12 +37,14 @@ pub async fn run(global: &Global) -> Result<Code, Failure> {
         .and_then(|file| file.lock().map(|()| file))
         .or_fail("steps need root")?;
     let answer = match step {
-        Step::Examine { program } => json!(examine::facts(&program).await?),
+        Step::Examine { program } => json!(examine::facts(&program, &global.socket).await?),
         Step::Listen { secret } => {
             drop(lock);
             return ports::listen(secret).await.map(|()| Code::Done);
         }
         Step::Probe(probes) => json!(ports::probe(probes).await),
+        Step::Allow { firewall, sources } => json!(firewall::allow(firewall, &sources).await?),
+        Step::ForgetServer => json!(forget_server().await?),
         Step::Install { program } => json!(activate(installation::install(&program), &[]).await?),
         Step::Found { name, advertise, replica_range } => {
             let range = replica_range.map(|it| it.parse()).transpose().or_fail("the range is invalid")?;
@@ -147,6 +150,18 @@ async fn activate(change: Result<(), Failure>, daemons: &[Daemon]) -> Result<(),
 fn runs_installed(pid: u32) -> bool {
     let [running, installed] = [format!("/proc/{pid}/exe").into(), installation::program()].map(fs::metadata);
     running.ok().zip(installed.ok()).is_some_and(|(one, other)| one.ino() == other.ino())
+}
+
+async fn forget_server() -> Result<(), Failure> {
+    if services::is_installed(HostRole::Server).await {
+        services::systemctl(&["disable", "--now", &services::unit(HostRole::Server)]).await?;
+    }
+    installation::remove_ssh_keys();
+    // The certificate goes last, so that a repeated command finds the same work.
+    let data = default_data(HostRole::Server);
+    let entries = fs::read_dir(&data).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.filter(|path| *path != trust_dir(&data)).try_for_each(|path| remove(&path))?;
+    remove(&data)
 }
 
 fn erase() -> Result<bool, Failure> {

@@ -123,6 +123,10 @@ pub enum NodeRequest {
         set: BTreeMap<String, String>,
         unset: BTreeSet<String>,
     },
+    /// Sets [`model::Node::ssh_address`].
+    Ssh {
+        address: String,
+    },
     Remove {
         force: bool,
     },

@@ -296,6 +296,7 @@ fn node_change(change: &NodeChange) -> String {
             let set = set.iter().map(|(key, value)| format!("{key}={value}"));
             format!("labelled {}", join(set.chain(unset.iter().map(|key| format!("{key}-")))))
         }
+        NodeChange::Ssh { address } => format!("is at {address}"),
         NodeChange::Remove { force } => format!("removed{}", if *force { " by force" } else { "" }),
     }
 }

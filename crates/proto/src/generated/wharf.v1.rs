@@ -2229,6 +2229,9 @@ pub struct Node {
     /// The subnet for the node's replicas; absent if the cluster had none left.
     #[prost(message, optional, tag = "9")]
     pub subnet: ::core::option::Option<Subnet>,
+    /// The address at which administrators reach the host: `ssh://USER@HOST[:PORT][/SERVER]`. Since feature level 23.
+    #[prost(string, optional, tag = "10")]
+    pub ssh_address: ::core::option::Option<::prost::alloc::string::String>,
     /// Absent if the node is schedulable.
     #[prost(oneof = "node::Scheduling", tags = "6, 7")]
     pub scheduling: ::core::option::Option<node::Scheduling>,
@@ -7154,11 +7157,16 @@ pub struct PushedImage {
 /// A change of a node: whether it is schedulable, its labels, whether it counts as down, or its removal.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeChange {
-    #[prost(oneof = "node_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "node_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<node_change::Kind>,
 }
 /// Nested message and enum types in `NodeChange`.
 pub mod node_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Ssh {
+        #[prost(string, tag = "1")]
+        pub address: ::prost::alloc::string::String,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Down {
         #[prost(uint64, tag = "1")]
@@ -7211,6 +7219,8 @@ pub mod node_change {
         Label(Label),
         #[prost(message, tag = "7")]
         Remove(Remove),
+        #[prost(message, tag = "8")]
+        Ssh(Ssh),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7632,6 +7642,9 @@ pub struct AccessToken {
     /// The CI job that got the token for its ID token.
     #[prost(message, optional, tag = "8")]
     pub job: ::core::option::Option<JobIdentity>,
+    /// The type and the text of a public SSH key, which may reach the servers. Since feature level 23.
+    #[prost(string, optional, tag = "9")]
+    pub ssh_key: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `AccessToken`.
 pub mod access_token {
@@ -9290,7 +9303,7 @@ pub struct ChangeNodeRequest {
     /// The node's name, or its id if the name is ambiguous.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub change: ::core::option::Option<change_node_request::Change>,
 }
 /// Nested message and enum types in `ChangeNodeRequest`.
@@ -9349,6 +9362,9 @@ pub mod change_node_request {
         Drain(Drain),
         #[prost(message, tag = "7")]
         Reserve(Reserve),
+        /// The new `Node.ssh_address`.
+        #[prost(string, tag = "8")]
+        SshAddress(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17362,6 +17378,10 @@ pub struct CreateAccessTokenRequest {
     /// The server addresses (host and port) to include in the token. Empty: those with which the servers reach each other.
     #[prost(string, repeated, tag = "5")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A public key such as `ssh-ed25519 AAAA...`. While the token is valid, the key can connect to each server whose node
+    /// has an SSH address, and do nothing else there. Since feature level 23.
+    #[prost(string, optional, tag = "6")]
+    pub ssh_key: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateAccessTokenResponse {

@@ -138,6 +138,7 @@ fn node_change() -> impl Strategy<Value = NodeChange> {
         (option::of(time()), option::of(text()))
             .prop_map(|(deadline, reason)| NodeChange::Drain { deadline, reason }),
         (map(), btree_set("[a-z]{1,3}", 0..3)).prop_map(|(set, unset)| NodeChange::Label { set, unset }),
+        text().prop_map(|address| NodeChange::Ssh { address }),
         any::<bool>().prop_map(|force| NodeChange::Remove { force }),
     ]
 }

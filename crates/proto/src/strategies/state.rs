@@ -280,8 +280,10 @@ pub(crate) fn node_info() -> impl Strategy<Value = NodeInfo> {
 pub(crate) fn node() -> impl Strategy<Value = Node> {
     let labels = btree_map("[a-z]{1,3}", option::of(text()), 0..3);
     let down_since = option::of(time());
-    (node_info(), option::of(subnet()), labels, scheduling(), down_since, time(), any::<u64>()).prop_map(
-        |(info, subnet, labels, scheduling, down_since, registered_at, version)| Node {
+    let ssh = option::of(text());
+    (node_info(), option::of(subnet()), labels, scheduling(), down_since, ssh, time(), any::<u64>()).prop_map(
+        |(info, subnet, labels, scheduling, down_since, ssh_address, registered_at, version)| Node {
+            ssh_address,
             info,
             subnet,
             labels,
@@ -374,9 +376,11 @@ pub(crate) fn access_token() -> impl Strategy<Value = AccessToken> {
         option::of(time()),
         time(),
         option::of(job_identity()),
+        option::of(text()),
     )
-        .prop_map(|(id, secret, name, role, scope, expires_at, created_at, job)| AccessToken {
+        .prop_map(|(id, secret, name, role, scope, expires_at, created_at, job, ssh_key)| AccessToken {
             job,
+            ssh_key,
             id: TokenId(id),
             secret: SecretHash(secret),
             name,

@@ -35,6 +35,7 @@ pub(crate) fn commands() -> [(&'static str, Command); 5] {
         created_at: Timestamp(3),
         expires_at: Some(Timestamp(4)),
         job: Some(JobIdentity::new(ISSUER, "acme/shop", "0a1b", "run 9")),
+        ssh_key: None,
     };
     [
         ("oidc-put-rule", OidcChange::PutRule { rule: rule(), ca: issuer().ca }),

@@ -447,6 +447,7 @@ fn access_token() -> AccessToken {
         expires_at: Some(AT),
         created_at: AT,
         job: None,
+        ssh_key: None,
     }
 }
 

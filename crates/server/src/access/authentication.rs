@@ -8,7 +8,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use model::{AccessToken, ClusterId, HostRole, MemberId, MemberPart};
-use proto::{reason::refuse, v1::Reason};
+use proto::{SERVERS_HEADER, reason::refuse, v1::Reason};
 use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
@@ -26,6 +26,7 @@ use trust::{
 use super::{
     caller::{Caller, CallerIdentity, ForwardedCaller},
     expiry::end_with_token,
+    server_list,
 };
 use crate::{
     access::audit::AuditLog,
@@ -230,8 +231,12 @@ impl Middleware for Authenticator {
         let caller = caller?;
         let identity = caller.identity.clone();
         request.extensions_mut().insert(caller);
-        let answer = inner.answer(request).await;
+        let wants_servers = request.headers().contains_key(SERVERS_HEADER);
+        let mut answer = inner.answer(request).await;
         self.0.audit.flush().await;
+        if wants_servers && let Some(list) = server_list::header(&self.0.event_loop.local_view()) {
+            answer.headers_mut().insert(SERVERS_HEADER, list);
+        }
         Ok(match identity {
             CallerIdentity::Root(_) => answer,
             CallerIdentity::Token(token) => end_with_token(answer, self.0.event_loop.clone(), token),

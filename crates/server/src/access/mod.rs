@@ -8,6 +8,8 @@
 //! 4. `expiry` ends long responses when their token expires or is revoked.
 //! 5. [`audit`] records all writes, and all rejected requests.
 //!
+//! `server_list` tells users where the servers are, and [`ssh_keys`] lets them reach this one through SSH.
+//!
 //! With a token for certain namespaces, a list of everything is limited to these namespaces, and the answer says so. A
 //! request that names another namespace is rejected.
 //!
@@ -19,6 +21,8 @@ mod caller;
 mod calls;
 mod expiry;
 mod permissions;
+pub(crate) mod server_list;
+pub mod ssh_keys;
 
 use std::{collections::BTreeSet, ops::Deref, sync::Arc, time::Duration};
 

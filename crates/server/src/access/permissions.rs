@@ -167,6 +167,7 @@ fn changed_node(asked: &v1::ChangeNodeRequest) -> Vec<String> {
         Change::Drain(_) => "drain",
         Change::Reserve(reserve) if reserve.purpose.is_some() => "reserve",
         Change::Reserve(_) => "unreserve",
+        Change::SshAddress(_) => "set SSH address",
     });
     let mut about = user_text(&asked.node);
     about.extend(change.map(str::to_owned));

@@ -5,9 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{
-    AccessToken, JoinToken, MemberPart, Millis, Name, RemainingUses, RoleBinding, Scope, Timestamp, TokenId,
-};
+use model::{AccessToken, JoinToken, Millis, Name, RemainingUses, RoleBinding, Scope, Timestamp, TokenId};
 use proto::{
     reason::refuse,
     v1::{self, Reason},
@@ -24,7 +22,7 @@ use trust::{
 };
 
 use crate::{
-    access::Authorized,
+    access::{Authorized, server_list},
     administration::{ClusterService, members::checked_address},
     clock,
     cluster::join::single_host_error,
@@ -95,11 +93,14 @@ impl ClusterService {
         asked: Authorized<v1::CreateAccessTokenRequest>,
     ) -> Result<v1::CreateAccessTokenResponse, Status> {
         let role = asked.role().try_into().map_err(invalid)?;
-        let v1::CreateAccessTokenRequest { name, namespaces, expires_after_ms, addresses, .. } =
+        let v1::CreateAccessTokenRequest { name, namespaces, expires_after_ms, addresses, ssh_key, .. } =
             asked.into_inner();
         let name = Name::new(&name).map_err(|error| invalid(format!("the token's name: {error}")))?;
         let scope = proto::trust::scope(namespaces).map_err(invalid)?;
         check_scope(&scope)?;
+        let refusal =
+            || invalid("the SSH key must have the form `TYPE KEY`, as in a file such as id_ed25519.pub");
+        let ssh_key = ssh_key.map(|text| dial::ssh::public_key(&text).ok_or_else(refusal)).transpose()?;
         let state = self.state().await?;
         let pin = signer(self.own, &state)?;
         let created_at = clock::wall();
@@ -112,6 +113,7 @@ impl ClusterService {
         };
         let made = access::make(self.cluster, pin, wanted);
         let (text, token) = made.map_err(|error| Status::internal(error.to_string()))?;
+        let token = AccessToken { ssh_key, ..token };
         self.event_loop.change_trust(TrustChange::PutAccessToken { token }).await?;
         Ok(v1::CreateAccessTokenResponse { id: text.id().0, token: text.reveal().to_string() })
     }
@@ -194,7 +196,5 @@ pub(crate) fn server_addresses(state: &State, addresses: Vec<String>) -> Result<
     if !addresses.is_empty() {
         return Ok(addresses);
     }
-    let members = || state.members().filter(|member| member.part != MemberPart::Removed);
-    let others = members().flat_map(|member| &member.other_addresses);
-    Ok(members().map(|member| &member.address).chain(others).take(MAX_ADDRESSES).cloned().collect())
+    Ok(server_list::direct(state).map(|(_, address)| address.to_owned()).take(MAX_ADDRESSES).collect())
 }

@@ -77,6 +77,10 @@ fn read(change: Change) -> Result<NodeRequest, Status> {
             NodeRequest::Drain { within: drain.within_ms.map(Millis), reason: check_reason(drain.reason)? }
         }
         Change::Remove(remove) => NodeRequest::Remove { force: remove.force },
+        Change::SshAddress(address) => match dial::ssh::parse(&address) {
+            Some(_) => NodeRequest::Ssh { address },
+            None => return Err(invalid("an SSH address has the form ssh://USER@HOST[:PORT]")),
+        },
         Change::Reserve(reserve) => {
             let label = Node::RESERVED_LABEL.to_owned();
             match reserve.purpose {

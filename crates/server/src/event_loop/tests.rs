@@ -50,6 +50,7 @@ fn put(id: u64) -> Request {
         created_at: Timestamp(0),
         expires_at: None,
         job: None,
+        ssh_key: None,
     };
     Request::Trust(TrustChange::PutAccessToken { token })
 }

@@ -142,6 +142,7 @@ impl LoginService {
             created_at: known.map_or(now, |known| known.created_at),
             expires_at: Some(Timestamp(now.0.saturating_add(rule.lifetime.0))),
             job,
+            ssh_key: None,
         };
         let (rule_created_at, extends) = (rule.created_at, known.is_some());
         write(&self.event_loop, OidcChange::LogIn { token: token.clone(), rule_created_at, extends }).await?;

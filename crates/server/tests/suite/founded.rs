@@ -70,7 +70,7 @@ impl Founded {
             role: role.into(),
             namespaces: (!namespaces.is_empty()).then_some(Namespaces { names: namespaces }),
             expires_after_ms: expires,
-            addresses: Vec::new(),
+            ..Default::default()
         };
         let made = eventually("a token is made", || async {
             self.root().await.create_access_token(request.clone()).await

@@ -103,6 +103,8 @@ effects! {
         Request::Node { node, request: NodeRequest::Label { set, unset } } => state.node(*node).is_some_and(|it| {
             set.keys().chain(unset).all(|key| it.effective_labels().get(key) == set.get(key))
         }),
+        Request::Node { node, request: NodeRequest::Ssh { address } } =>
+            state.node(*node).is_some_and(|it| it.ssh_address.as_ref() == Some(address)),
         Request::Node { node, request: NodeRequest::Remove { .. } } => state.node(*node).is_none(),
 
         Request::Volume(VolumeRequest::Move { volume, .. }) =>

@@ -41,7 +41,11 @@ impl Plan {
         }
         let node = random.between(0, self.nodes.len() as u64 - 1) as usize;
         self.add_in_order(
-            vec![UserRequest::Node(node, NodeAction::Cordon), UserRequest::Uncordon(node)],
+            vec![
+                UserRequest::Node(node, NodeAction::Cordon),
+                UserRequest::Uncordon(node),
+                UserRequest::Node(node, NodeAction::Ssh),
+            ],
             random,
         );
         let server = random.between(0, self.servers as u64 - 1) as usize;
@@ -139,6 +143,7 @@ fn access_token(id: TokenId, job: Option<JobIdentity>) -> AccessToken {
         created_at: BEGINNING,
         expires_at,
         job,
+        ssh_key: None,
     }
 }
 

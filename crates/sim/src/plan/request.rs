@@ -70,6 +70,7 @@ pub(crate) enum NodeAction {
     Drain { within: Option<Millis> },
     Label(&'static str, String),
     Unlabel(&'static str),
+    Ssh,
     Remove,
 }
 
@@ -152,6 +153,7 @@ impl NodeAction {
             NodeAction::Unlabel(name) => {
                 NodeRequest::Label { set: BTreeMap::new(), unset: BTreeSet::from([name.to_owned()]) }
             }
+            NodeAction::Ssh => NodeRequest::Ssh { address: "ssh://root@host.test".to_owned() },
             NodeAction::Remove => NodeRequest::Remove { force: true },
         }
     }

@@ -11,8 +11,8 @@
 use std::sync::Arc;
 
 use model::{
-    AfterRestore, Desired, EventKind, Mode, Name, NodeId, Port, Replica, ReportedSpec, RevisionNumber, Route,
-    RunningReplica, Service, ServiceKey, StopReason, Timestamp, VolumeCopy,
+    AfterRestore, Desired, EventKind, Mode, Name, Node, NodeId, Port, Replica, ReportedSpec, RevisionNumber,
+    Route, RunningReplica, Service, ServiceKey, StopReason, Timestamp, VolumeCopy,
 };
 
 use super::{Changes, Outcome};
@@ -28,6 +28,9 @@ impl State {
         // A user may have adopted them, so they become unknown copies.
         self.volumes.expiring.clear();
         self.pause_zones();
+        // A copy for a drill must not lead its users to the hosts of the original.
+        let without_ssh = |node: &Node| Arc::new(Node { ssh_address: None, ..node.clone() });
+        self.nodes = self.nodes.iter().map(|(id, node)| (*id, without_ssh(node))).collect();
         let after = Arc::make_mut(&mut self.after_restore);
         after.unchecked = self.nodes.keys().copied().collect();
         after.generations = self.services.values().map(|it| (it.key.clone(), it.generation)).collect();

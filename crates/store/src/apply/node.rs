@@ -147,6 +147,10 @@ fn apply_change(node: &mut Node, change: NodeChange, at: Timestamp) -> Option<St
             Some(words)
         }
         NodeChange::Label { set, unset } => Some(relabel(node, set, unset)),
+        NodeChange::Ssh { address } => {
+            let words = format!("is reached at {address}");
+            node.ssh_address.replace(address).map(|_| words)
+        }
         NodeChange::Remove { .. } => unreachable!("a node that goes is not changed"),
     }
 }

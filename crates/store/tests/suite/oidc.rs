@@ -37,6 +37,7 @@ fn login(id: u64, extends: bool) -> OidcChange {
         created_at,
         expires_at,
         job,
+        ssh_key: None,
     };
     OidcChange::LogIn { token, rule_created_at: created_at, extends }
 }

@@ -22,6 +22,7 @@ fn put_token(state: &mut State, id: u64, role: AccessRole, scope: Scope) -> Chan
         created_at: Timestamp(1),
         expires_at: None,
         job: None,
+        ssh_key: None,
     };
     state.say(Command::Trust(TrustChange::PutAccessToken { token })).unwrap().1
 }

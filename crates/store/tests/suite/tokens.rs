@@ -13,6 +13,7 @@ fn token(id: u64, name: &str) -> AccessToken {
         created_at: Timestamp(1),
         expires_at: None,
         job: None,
+        ssh_key: None,
     }
 }
 

@@ -45,8 +45,16 @@ pub fn make(
 ) -> Result<(AccessTokenText, AccessToken), RandomError> {
     let NewAccessToken { name, binding, created_at, expires_at, addresses } = wanted;
     let token = Token::generate(cluster, pin)?;
-    let record =
-        AccessToken { id: token.id, secret: token.hash(), name, binding, created_at, expires_at, job: None };
+    let record = AccessToken {
+        id: token.id,
+        secret: token.hash(),
+        name,
+        binding,
+        created_at,
+        expires_at,
+        job: None,
+        ssh_key: None,
+    };
     Ok((AccessTokenText { token, addresses }, record))
 }
 

@@ -1,18 +1,33 @@
 //! `wharf host add`: creates or extends a cluster.
+//!
+//! | the host                       | its place in the cluster | result                                |
+//! |--------------------------------|--------------------------|---------------------------------------|
+//! | has not joined                 | none                     | joins                                 |
+//! | has not joined                 | is down                  | replaces that, with its name and labels |
+//! | has joined, wholly or in part  | exists                   | gets the missing program and daemons  |
+//! | has joined                     | was removed              | joins again, and keeps its volumes    |
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use client::{ConnectionTarget, overview};
 use dial::ssh;
-use model::{ClusterId, Name, NodeReadiness, ReplicaRange};
-use proto::v1;
+use model::{ClusterId, Name, NodeReadiness};
+use proto::v1::{
+    self,
+    change_node_request::{Change, Label, Reserve},
+};
 
 use super::{
     approve,
-    cluster::{Cluster, Members, known_hosts},
-    plan::{Part, Plan},
+    cluster::{Cluster, Member, Members, moved_address},
+    departure,
+    plan::{self, Part, Plan},
     ports::{Reach, SERVER},
-    remote::{self, Remote},
+    preparation::{self, Preparation},
+    remote::{Opener, Remote},
     steps::{Daemon, Step},
 };
 use crate::{
@@ -24,72 +39,248 @@ use crate::{
     verbs::apply::warn_of,
 };
 
+/// The most present hosts that are examined in search of further servers.
+const MAX_CANDIDATES: usize = 8;
 const TOKEN_LIFETIME_MS: u64 = 600_000;
 
+/// The cluster before the command, and the hosts that it has examined.
+struct Situation {
+    cluster: Option<Cluster>,
+    members: Members,
+    hosts: Vec<Remote>,
+    /// The names that the user has chosen, or that hosts inherit, by their destinations.
+    names: BTreeMap<String, String>,
+    obstacles: Vec<String>,
+}
+
 pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
-    let cluster = existing(global, &args).await?;
-    let (members, mut known) = match &cluster {
-        Some(cluster) => (cluster.members().await?, known_hosts(&cluster.context)?),
-        None => Default::default(),
-    };
-    // The present hosts take part in the tests of ports, and can become servers themselves.
-    let needs_servers = members.servers.len() < args.servers.unwrap_or(3).into();
-    known.retain(|name, _| members.nodes.iter().any(|node| node.name() == name));
-    let destinations = args.hosts.iter().chain(known.values().take(if needs_servers { 8 } else { 1 }));
-    let (mut hosts, mut failures) =
-        remote::open_all(&Vec::from_iter(destinations.cloned()), &args.options.from).await;
-    failures.retain(|(destination, _)| args.hosts.contains(destination));
-    hosts.retain(|host| args.hosts.contains(&host.destination) || members.node_of(&host.facts).is_some());
-
-    let context = context_name(&args)?;
-    let (cluster, members) = match hosts.iter().find(|host| cluster.is_none() && host.facts.server.is_some())
+    let (mut now, context) = (Situation::examine(global, &args).await?, context_name(&args)?);
+    if let Some(host) = now.hosts.iter().find(|host| now.cluster.is_none() && host.facts.server.is_some())
+        && !is_known(host)?
     {
-        Some(host) if !is_known(host)? => {
-            let id = ClusterId(host.facts.clusters().next().unwrap_or_default());
-            let line = format!(
-                "{} has a server of cluster {id}: create the context {context} for that cluster",
-                host.destination
-            );
-            if !approve(&[line], Vec::new(), &args.options)? {
-                return Ok(Code::Done);
-            }
-            let cluster = create_context(&context, host).await?;
-            let members = cluster.members().await?;
-            (Some(cluster), members)
+        let id = ClusterId(host.facts.clusters().next().unwrap_or_default());
+        let line = format!(
+            "{} has a server of cluster {id}: create the context {context} for that cluster",
+            host.destination
+        );
+        if !approve(&[line], Vec::new(), &args.options)? {
+            return Ok(Code::Done);
         }
-        Some(_) | None => (cluster, members),
-    };
-
-    let mut servers = Vec::new();
-    for server in &members.servers {
-        servers.extend(server.addresses.iter().cloned());
-        if let Some(destination) = known.get(&server.name) {
-            servers.extend(
-                remote::setting(destination, "hostname").await.map(|name| format!("{name}:{}", SERVER.0)),
-            );
-        }
+        now.members = now.cluster.insert(create_context(&context, host).await?).members().await?;
     }
-    let plan = Plan::new(&hosts, &members, &Reach::test(&hosts, servers).await?, args.servers);
+    let staying = now.replace_lost_hosts().await?;
+    let count = BTreeSet::from_iter(staying.names()).len()
+        + now.hosts.iter().filter(|host| staying.name_of(&host.facts).is_none()).count();
+    let usual = now.members.servers.len().max(if count < 3 { 1 } else { 3 });
+    let servers = args.servers.map_or(usual, usize::from);
+
+    let mut reach = now.test_ports(&staying).await?;
+    let preparations = preparation::plan(&now.hosts, &staying, &reach, servers).await;
+    let is_prepared = !preparations.is_empty();
+    if is_prepared {
+        if !now.prepare(preparations, &staying, &args).await? {
+            return Ok(Code::Done);
+        }
+        reach = now.test_ports(&staying).await?;
+    }
+
+    let plan = Plan::new(&now.hosts, &staying, &reach, &now.names, servers);
     warn_of(&plan.warnings);
-    if cluster.is_some() && args.replica_range.is_some() {
+    if now.cluster.is_some() && args.replica_range.is_some() {
         warn_of(&[
             "the cluster exists, so only `wharf cluster settings` changes its --replica-range".to_owned()
         ]);
     }
-    let title = cluster.as_ref().map_or(format!("create a cluster, and the context {context}"), |it| {
-        format!("extend {}", it.title(&members))
-    });
-    let lines = hosts.iter().zip(&plan.parts).map(|(host, part)| describe(host, part, &members));
-    let obstacles = failures
-        .into_iter()
-        .map(|(_, reason)| reason)
-        .chain(plan.obstacles.into_iter().filter(|_| !hosts.is_empty()));
-    if approve(&Vec::from_iter([title].into_iter().chain(lines)), obstacles.collect(), &args.options)? {
-        let mut parts: Vec<_> = hosts.into_iter().zip(plan.parts).collect();
-        parts.sort_by_key(|(_, part)| !part.is_server);
-        execute(cluster, &context, parts, args.replica_range).await?;
+    let title = match &now.cluster {
+        Some(cluster) => format!("extend {}", cluster.title(&now.members)),
+        None => format!("create a cluster, and the context {context}"),
+    };
+    let mut lines = vec![title];
+    for (host, part) in now.hosts.iter().zip(&plan.parts) {
+        lines.push(describe(host, part, &now.members));
+        let moved =
+            moved_address(host, &now.members).await.filter(|_| args.hosts.contains(&host.destination));
+        lines.extend(moved.map(|address| format!("    all users reach it at {address} from now on")));
+    }
+    let mut obstacles = std::mem::take(&mut now.obstacles);
+    obstacles.extend(plan.obstacles.into_iter().filter(|_| !now.hosts.is_empty()));
+    if is_prepared && !obstacles.is_empty() {
+        let failure = Failure::new("the hosts are prepared, but the cluster is unchanged");
+        return Err(obstacles.into_iter().fold(failure, Failure::because));
+    }
+    if approve(&lines, obstacles, &args.options)? {
+        now.execute(plan.parts, &context, &args).await?;
     }
     Ok(Code::Done)
+}
+
+impl Situation {
+    async fn examine(global: &Global, args: &Add) -> Result<Situation, Failure> {
+        let names =
+            BTreeMap::from_iter(args.hosts.iter().cloned().zip(args.names.iter().map(Name::to_string)));
+        let distinct = BTreeSet::from_iter(names.values()).len();
+        if !args.names.is_empty() && [args.names.len(), distinct] != [args.hosts.len(); 2] {
+            let failure = Failure::new("--name needs a different name for each host, in their order");
+            return Err(failure.help("for example: wharf host add root@a root@b --name web-1,web-2"));
+        }
+        let (cluster, mut opener) = (existing(global, args).await?, Opener::new(&args.options.from));
+        opener.open(&args.hosts).await;
+        let obstacles = opener.failures.drain(..).map(|(_, reason)| reason).collect();
+        let mut members = Members::default();
+        if let Some(cluster) = &cluster {
+            let has_new = opener.hosts.iter().any(|host| host.facts.is_unused);
+            members = if has_new { cluster.settled_members().await? } else { cluster.members().await? };
+            // The servers take part in the tests of ports, and other hosts can become servers themselves.
+            let needs_servers = members.servers.len() < args.servers.unwrap_or(3).into();
+            let nodes = members.nodes.iter().map(|node| node.name()).take(if needs_servers {
+                MAX_CANDIDATES
+            } else {
+                1
+            });
+            for name in BTreeSet::from_iter(members.servers.iter().map(|it| it.name.as_str()).chain(nodes)) {
+                let member = members.named(name);
+                for destination in cluster.destinations(&member)? {
+                    if !member.is_lost()
+                        && opener.hosts.iter().all(|it| members.name_of(&it.facts) != Some(name))
+                    {
+                        opener.open(&[destination]).await;
+                    }
+                }
+            }
+        }
+        let mut hosts = opener.hosts;
+        hosts.retain(|host| args.hosts.contains(&host.destination) || members.node_of(&host.facts).is_some());
+        Ok(Situation { cluster, members, hosts, names, obstacles })
+    }
+
+    /// Gives new hosts the names of the lost ones that they replace. Returns the members without those.
+    async fn replace_lost_hosts(&mut self) -> Result<Members, Failure> {
+        let (members, mut staying) = (&self.members, self.members.clone());
+        let Some(cluster) = &self.cluster else { return Ok(staying) };
+        for Remote { destination, facts, .. } in self.hosts.iter().filter(|host| host.facts.is_unused) {
+            // Other providers use the same private addresses, and other hosts the same names.
+            let has_address =
+                |node: &client::status::NodeView| facts.addresses.contains(&node.node.info.address);
+            let is_same = members.named(&facts.name).node.is_some_and(has_address);
+            let former =
+                cluster.meant_by(members, destination).await?.or(is_same.then(|| facts.name.clone()));
+            // An interrupted command may have removed the lost host already.
+            let mut own = cluster.own_hosts()?.into_iter().filter(|(_, it)| it == destination);
+            let chosen = self.names.get(destination).cloned();
+            let Some(name) = chosen.clone().or(former).or(own.next().map(|(name, _)| name)) else { continue };
+            let member = members.named(&name);
+            if member.is_lost() {
+                self.obstacles.extend(departure::obstacles(cluster, members, &member).await?);
+                staying.nodes.retain(|node| node.name() != name);
+                staying.servers.retain(|server| server.name != name);
+                if self.names.values().all(|taken| *taken != name) {
+                    self.names.insert(destination.clone(), name);
+                }
+            } else if chosen.is_none() {
+                self.obstacles.push(format!(
+                    "{destination} was {name}, which does not count as lost yet; try again in a minute, or choose a --name"
+                ));
+            }
+        }
+        Ok(staying)
+    }
+
+    /// Shows the preparations, and returns whether they were made.
+    async fn prepare(
+        &mut self,
+        preparations: Vec<Preparation>,
+        members: &Members,
+        args: &Add,
+    ) -> Result<bool, Failure> {
+        let title = "prepare the hosts; the plan for the cluster follows after that".to_owned();
+        let lines = Vec::from_iter([title].into_iter().chain(preparations.iter().map(|it| it.text.clone())));
+        let of_hosts = self.hosts.iter().flat_map(|host| plan::host_obstacles(host, members, &self.names));
+        if !approve(&lines, self.obstacles.iter().cloned().chain(of_hosts).collect(), &args.options)? {
+            return Ok(false);
+        }
+        for Preparation { host, step, .. } in preparations {
+            self.hosts[host].execute(step).await?;
+            self.hosts[host].examine().await?;
+        }
+        Ok(true)
+    }
+
+    async fn test_ports(&self, members: &Members) -> Result<Reach, Failure> {
+        let mut addresses = Vec::from_iter(members.servers.iter().flat_map(|it| it.addresses.clone()));
+        for host in self.hosts.iter().filter(|host| members.server_of(&host.facts).is_some()) {
+            let name = host.host_name().await;
+            addresses.extend(name.map(|name| format!("{name}:{}", SERVER.0)));
+        }
+        Reach::test(&self.hosts, addresses).await
+    }
+
+    async fn execute(self, parts: Vec<Part>, context: &str, args: &Add) -> Result<(), Failure> {
+        let Situation { mut cluster, members: before, hosts, .. } = self;
+        let mut parts = Vec::from_iter(hosts.into_iter().zip(parts));
+        parts.sort_by_key(|(_, part)| !part.is_server);
+        for (host, part) in &mut parts {
+            let is_named = args.hosts.contains(&host.destination);
+            if !is_named && part.is_server == before.server_of(&host.facts).is_some() {
+                host.execute(Step::DeleteUploads).await?;
+                continue;
+            }
+            // Members change their programs only in upgrades.
+            if before.name_of(&host.facts).is_none() && host.facts.server.is_none()
+                || host.facts.is_uninstalled
+            {
+                host.execute(Step::Install { program: host.program.clone().into() }).await?;
+            }
+            let cluster = match &cluster {
+                Some(cluster) => cluster,
+                None => {
+                    let replica_range = args.replica_range.map(|it| it.range().to_string());
+                    let (name, advertise) = (part.name.clone(), part.advertise.clone());
+                    host.execute(Step::Found { replica_range, name, advertise }).await?;
+                    host.examine().await?;
+                    cluster.insert(create_context(context, host).await?)
+                }
+            };
+            let replaced = replaced_by(host, part, &before);
+            if let Some(lost) = &replaced {
+                cluster.assign(lost, &host.destination)?;
+                departure::remove(cluster, lost).await?;
+            }
+            for daemon in part.is_server.then_some(Daemon::Server).into_iter().chain([Daemon::Agent]) {
+                join(cluster, host, part, daemon).await?;
+            }
+            let members = cluster.members().await?;
+            cluster.remember(host, &members).await?;
+            let moved = moved_address(host, &members).await.filter(|_| is_named);
+            if let Some((node, address)) = members.node_of(&host.facts).zip(moved) {
+                cluster.store_address(node, address).await?;
+            }
+            if let Some((old, new)) = replaced.and_then(|it| it.node).zip(members.node_of(&host.facts)) {
+                copy_labels(cluster, &old.node, new.node.info.id).await?;
+            }
+            host.execute(Step::DeleteUploads).await?;
+            say(format_args!("{} is ready", part.name));
+        }
+        name_next_steps(cluster.expect("there is a host"), &parts).await
+    }
+}
+
+fn replaced_by<'a>(host: &Remote, part: &Part, members: &'a Members) -> Option<Member<'a>> {
+    let name = members.names().find(|name| *name == part.name)?;
+    members.name_of(&host.facts).is_none().then(|| members.named(name))
+}
+
+async fn copy_labels(cluster: &Cluster, from: &model::Node, to: model::NodeId) -> Result<(), Failure> {
+    let mut set = BTreeMap::from_iter(
+        from.labels.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))),
+    );
+    if let Some(purpose) = set.remove(model::Node::RESERVED_LABEL) {
+        cluster.change(to, Change::Reserve(Reserve { purpose: Some(purpose) })).await?;
+    }
+    if set.is_empty() {
+        Ok(())
+    } else {
+        cluster.change(to, Change::Label(Label { set, unset: Vec::new() })).await
+    }
 }
 
 /// Returns the cluster to extend.
@@ -135,48 +326,14 @@ fn describe(host: &Remote, part: &Part, members: &Members) -> String {
         members.node_of(&host.facts).is_some(),
         part.is_server && members.server_of(&host.facts).is_none(),
     ) {
+        (true, false) if host.facts.is_uninstalled => "gets wharf again",
         (true, false) => "stays as it is",
         (true, true) => "becomes a server too",
         (false, true) => "becomes a server and a node",
         (false, false) => "becomes a node",
     };
-    format!("  {} ({}, {}) {action}", part.name, host.destination, host.system)
-}
-
-/// `parts` has the servers first.
-async fn execute(
-    mut cluster: Option<Cluster>,
-    context: &str,
-    mut parts: Vec<(Remote, Part)>,
-    range: Option<ReplicaRange>,
-) -> Result<(), Failure> {
-    for (host, part) in &mut parts {
-        // Members change their programs only in upgrades.
-        if host.facts.clusters().next().is_none() {
-            host.execute(Step::Install { program: host.program.clone().into() }).await?;
-        }
-        let cluster = match &cluster {
-            Some(cluster) => cluster,
-            None => {
-                let replica_range = range.map(|it| it.range().to_string());
-                host.execute(Step::Found {
-                    replica_range,
-                    name: part.name.clone(),
-                    advertise: part.advertise.clone(),
-                })
-                .await?;
-                host.examine().await?;
-                cluster.insert(create_context(context, host).await?)
-            }
-        };
-        for daemon in part.is_server.then_some(Daemon::Server).into_iter().chain([Daemon::Agent]) {
-            join(cluster, host, part, daemon).await?;
-        }
-        cluster.remember(host, &cluster.members().await?)?;
-        host.execute(Step::DeleteUploads).await?;
-        say(format_args!("{} is ready", part.name));
-    }
-    name_next_steps(cluster.expect("there is a host"), &parts).await
+    let instead = replaced_by(host, part, members).map_or("", |_| " in place of the lost host of that name");
+    format!("  {} ({}, {}) {action}{instead}", part.name, host.destination, host.system)
 }
 
 async fn create_context(name: &str, host: &Remote) -> Result<Cluster, Failure> {
@@ -240,12 +397,7 @@ async fn name_next_steps(mut cluster: Cluster, parts: &[(Remote, Part)]) -> Resu
     }
     let mut addresses = Vec::new();
     for (host, _) in parts {
-        let name = remote::setting(&host.destination, "hostname").await.unwrap_or_default();
-        let resolved = tokio::net::lookup_host((name.as_str(), 0))
-            .await
-            .into_iter()
-            .flatten()
-            .flat_map(|it| it.ip().to_string().parse());
+        let resolved = host.public_addresses().await;
         let all =
             members.node_of(&host.facts).into_iter().flat_map(|it| it.node.info.addresses()).chain(resolved);
         addresses.extend(all.min_by_key(|it| !model::is_public(*it)).map(|it| it.to_string()));

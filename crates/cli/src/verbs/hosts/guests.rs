@@ -1,67 +1,82 @@
 //! Lets the user of a new token reach the servers through SSH, as its creator does.
+//!
+//! The token contains the key, and each server with an SSH address admits it. Where the cluster cannot store that address,
+//! because it is older or the server has no node, the creator's own login adds the key, once and for good.
 
 use std::path::Path;
 
-use client::ConnectionTarget;
+use client::{ConnectionTarget, RemoteCluster};
 use dial::ssh;
+use model::FeatureLevel;
+use proto::v1;
 
-use super::remote::{Remote, setting};
-use crate::{args::Global, credentials::key_files::read_text, exit::Failure, verbs::apply::warn_of};
+use super::{
+    cluster::{Cluster, Members, portable},
+    remote::Remote,
+};
+use crate::{args::Global, connect, credentials::key_files::read_text, exit::Failure, verbs::apply::warn_of};
 
 /// The empty line ends a last line that lacks its line break.
 const AUTHORIZE: &str = r#"umask 77; read -r k; mkdir -p ~/.ssh; f=~/.ssh/authorized_keys; grep -qsxF "$k" "$f" || (echo; echo "$k") >>"$f" && echo added"#;
 
-/// Returns the addresses for the token. `key` is a public key, which may then run the relay and nothing else.
-pub async fn admit(global: &Global, key: &Path) -> Result<Vec<String>, Failure> {
-    let (key, mut addresses) = (read_key(key)?, Vec::new());
-    let own = match global.connection_target().await? {
-        ConnectionTarget::Remote(cluster) => cluster.addresses,
-        ConnectionTarget::Socket(_) => Vec::new(),
-    };
-    for (destination, server) in own.iter().filter_map(|it| ssh::parse(it)) {
-        let line = format!("restrict,command=\"{}\" {key} wharf\n", ssh::relay_command(server));
-        if !Remote::without_sudo(destination)
-            .run(AUTHORIZE, line.as_bytes())
-            .await
-            .is_ok_and(|it| it == "added")
-        {
-            warn_of(&[format!("the key could not be added on {destination}")]);
-            continue;
+/// The parts of a new token.
+#[derive(Default)]
+pub struct Guest {
+    /// `None` if the cluster cannot store it.
+    pub key: Option<String>,
+    pub addresses: Vec<String>,
+}
+
+/// `key` is the file of a public key, which may then run the relay and nothing else.
+pub async fn admit(global: &Global, key: &Path) -> Result<Guest, Failure> {
+    let key = ssh::public_key(&read_text(key)?).ok_or_else(|| {
+        Failure::new(format!("{} is not one public SSH key", key.display()))
+            .help("name a file such as id_ed25519.pub")
+    })?;
+    let cluster = Cluster::selected(global).await?;
+    let members = cluster.members().await?;
+    let stored = members.servers.iter().filter_map(|server| members.named(&server.name).ssh_address());
+    let mut addresses = Vec::from_iter(stored.map(str::to_owned));
+    if let ConnectionTarget::Remote(own) = global.connection_target().await?
+        && addresses.len() < members.servers.len()
+    {
+        for address in own.addresses.iter().filter(|it| ssh::parse(it).is_some()) {
+            let only_there = RemoteCluster { addresses: vec![address.clone()], ..*own.clone() };
+            match admit_at(&cluster, &members, only_there, &key).await {
+                Ok(new) => addresses.extend(new.filter(|it| !addresses.contains(it))),
+                Err(_) => warn_of(&[format!("the key could not be added at {address}")]),
+            }
         }
-        addresses
-            .push(ssh::address(without_alias(destination).await.as_deref().unwrap_or(destination), server));
     }
     if addresses.is_empty() {
-        return Err(
-            Failure::new("--ssh-key needs a context with your own SSH login on a server").help("omit it")
-        );
+        let failure = Failure::new("--ssh-key needs a server whose SSH destination is known");
+        return Err(failure.help("run `wharf host add` with the servers once, or omit the option"));
     }
-    Ok(addresses)
+    Ok(Guest { key: (members.level >= FeatureLevel::SSH_ACCESS.0).then_some(key), addresses })
 }
 
-/// Returns `None` for a host behind a jump host, for which the other user needs the same configuration.
-async fn without_alias(destination: &str) -> Option<String> {
-    let get = |name| setting(destination, name);
-    let host = get("hostname").await.map(|it| if it.contains(':') { format!("[{it}]") } else { it })?;
-    let is_direct = get("proxyjump").await.or(get("proxycommand").await).is_none();
-    is_direct.then_some(format!("{}@{host}:{}", get("user").await?, get("port").await?))
-}
-
-/// Returns the type and the key, without the comment.
-fn read_key(path: &Path) -> Result<String, Failure> {
-    let text = read_text(path)?;
-    let is_plain =
-        |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=-@.".contains(&byte));
-    match Vec::from_iter(text.split_whitespace())[..] {
-        [kind, key, ..]
-            if key.starts_with("AAAA")
-                && is_plain(kind)
-                && is_plain(key)
-                && text.trim().lines().count() == 1 =>
-        {
-            Ok(format!("{kind} {key}"))
+/// Returns the address for the token, unless the cluster had one for this server.
+async fn admit_at(
+    cluster: &Cluster,
+    members: &Members,
+    there: RemoteCluster,
+    key: &str,
+) -> Result<Option<String>, Failure> {
+    let own = there.addresses[0].clone();
+    let (destination, server) = ssh::parse(&own).expect("the caller has checked it");
+    let client = connect::connect_to(&ConnectionTarget::Remote(Box::new(there))).await?;
+    let id = client.cluster().get_cluster(v1::GetClusterRequest {}).await?.into_inner().server;
+    let member = members.servers.iter().find(|it| Some(it.id) == id).map(|it| members.named(&it.name));
+    if member.as_ref().is_some_and(|it| it.ssh_address().is_some()) {
+        return Ok(None);
+    }
+    let address = ssh::address(&portable(destination).await, server);
+    match member.and_then(|it| it.node).filter(|_| members.level >= FeatureLevel::SSH_ACCESS.0) {
+        Some(node) => cluster.store_address(node, address.clone()).await?,
+        None => {
+            let line = format!("{} wharf\n", ssh::relay_permission(server, key));
+            Remote::without_sudo(destination).run(AUTHORIZE, line.as_bytes()).await?;
         }
-        _ => Err(Failure::new(format!("{} is not one public SSH key", path.display()))
-            .help("name a file such as id_ed25519.pub")),
     }
+    Ok(Some(address))
 }

@@ -29,31 +29,29 @@ pub(super) struct Part {
 }
 
 impl Plan {
-    pub fn new(hosts: &[Remote], members: &Members, reach: &Reach, servers: Option<u8>) -> Plan {
+    /// `chosen` has the names of hosts by their destinations. `servers` is the number that the cluster should have.
+    pub fn new(
+        hosts: &[Remote],
+        members: &Members,
+        reach: &Reach,
+        chosen: &BTreeMap<String, String>,
+        servers: usize,
+    ) -> Plan {
         let (mut plan, mut warned) = (Plan::default(), BTreeMap::<_, Vec<_>>::new());
-        let mut names: BTreeSet<String> = members.names().map(str::to_owned).collect();
+        let mut names: BTreeSet<String> =
+            members.names().map(str::to_owned).chain(chosen.values().cloned()).collect();
         for host @ Remote { destination, facts, .. } in hosts {
             // Images of providers give all hosts the same name.
             let numbered = (2..).map(|number| format!("{:.59}-{number}", facts.name));
             let free =
                 || [facts.name.clone()].into_iter().chain(numbered).find(|name| names.insert(name.clone()));
-            let name =
-                members.name_of(facts).map(str::to_owned).or_else(free).expect("the numbers do not end");
-            let is_server = facts.server.is_some_and(|it| !members.removed_servers.contains(&it.id));
-            plan.parts.push(Part { name, is_server, ..Part::default() });
-            plan.obstacles.extend(members.refuse_foreign(host));
+            plan.obstacles.extend(host_obstacles(host, members, chosen));
+            let (present, chosen) = (members.name_of(facts), chosen.get(destination).map(String::as_str));
+            let name = present.or(chosen).map(str::to_owned).or_else(free).expect("the numbers do not end");
+            plan.parts.push(Part { name, is_server: facts.server.is_some(), ..Part::default() });
             if members.node_of(facts).is_some() {
                 continue;
             }
-            let clock = (host.clock_offset_ms > MAX_CLOCK_OFFSET_MS).then(|| {
-                let seconds = host.clock_offset_ms / 1_000;
-                format!("its clock differs from this machine's by {seconds} s; run `timedatectl set-ntp true` on the wrong one")
-            });
-            let age = (facts.level < members.level)
-                .then(|| "the program is older than the cluster; use a newer release".to_owned());
-            plan.obstacles.extend(
-                facts.obstacles.iter().chain(&clock).chain(&age).map(|it| format!("{destination}: {it}")),
-            );
             facts.warnings.iter().for_each(|text| warned.entry(text).or_default().push(destination));
         }
         plan.warnings.extend(
@@ -61,12 +59,7 @@ impl Plan {
                 .into_iter()
                 .map(|(text, hosts)| format!("{}: {text}", model::listing::first_few(hosts, 3))),
         );
-        plan.choose_servers(
-            hosts,
-            members,
-            reach,
-            servers.map_or(if names.len() < 3 { 1 } else { 3 }, usize::from),
-        );
+        plan.choose_servers(hosts, members, reach, servers);
         if plan.parts.iter().any(|part| part.is_server) || !members.servers.is_empty() {
             plan.find_servers(hosts, members, reach);
         }
@@ -167,5 +160,48 @@ impl Plan {
                 false => self.obstacles.push(format!("{text}; open both in the provider's firewall")),
             }
         }
+    }
+}
+
+/// Returns the obstacles that do not depend on other hosts.
+pub(super) fn host_obstacles(
+    host: &Remote,
+    members: &Members,
+    chosen: &BTreeMap<String, String>,
+) -> Vec<String> {
+    let (Remote { destination, facts, .. }, mut all) = (host, Vec::new());
+    let is_new = members.node_of(facts).is_none();
+    all.extend(chosen.get(destination).and_then(|name| name_obstacle(name, members.name_of(facts), members)));
+    // A restored copy of a cluster has the id of the original, and counts its servers as removed.
+    if facts.has_leader && facts.server.is_some_and(|it| members.removed_servers.contains(&it.id)) {
+        all.push("its server works in another copy of this cluster; if that is obsolete, run `wharf host uninstall` there".to_owned());
+    }
+    if is_new {
+        all.extend(facts.obstacles.iter().cloned());
+    }
+    if is_new && host.clock_offset_ms > MAX_CLOCK_OFFSET_MS {
+        let seconds = host.clock_offset_ms / 1_000;
+        all.push(format!(
+            "its clock differs from this machine's by {seconds} s; run `timedatectl set-ntp true` on the wrong one"
+        ));
+    }
+    if (is_new || facts.is_uninstalled) && facts.level < members.level {
+        all.push("the program is older than the cluster; use a newer release".to_owned());
+    }
+    members
+        .refuse_foreign(host)
+        .into_iter()
+        .chain(all.iter().map(|it| format!("{destination}: {it}")))
+        .collect()
+}
+
+fn name_obstacle(chosen: &str, present: Option<&str>, members: &Members) -> Option<String> {
+    match present {
+        Some(present) if present == chosen => None,
+        Some(present) => Some(format!("it has joined as {present}; for another name, remove it first")),
+        None if members.names().any(|name| name == chosen) => {
+            Some(format!("another host has the name {chosen}; remove that, or choose another --name"))
+        }
+        None => None,
     }
 }

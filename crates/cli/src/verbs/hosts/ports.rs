@@ -4,7 +4,7 @@ use futures_util::future::try_join_all;
 use model::reserved_ports::{OVERLAY, SERVERS};
 
 use super::{
-    remote::{self, Remote},
+    remote::Remote,
     steps::{Probe, Step},
 };
 use crate::exit::{Failure, OrFail as _};
@@ -32,9 +32,7 @@ impl Reach {
             let secret = getrandom::u64().or_fail("cannot choose a secret")?;
             listening.push(host.listen(secret));
             // Behind NAT, only `ssh` knows the public address.
-            let public = remote::setting(&host.destination, "hostname")
-                .await
-                .filter(|it| it != "localhost" && !it.starts_with("127."));
+            let public = host.host_name().await.filter(|it| it != "localhost" && !it.starts_with("127."));
             for address in host.facts.addresses.iter().map(ToString::to_string).chain(public) {
                 for port @ (number, is_udp) in OF_NODES.into_iter().chain([SERVER]) {
                     let daemon = if port == SERVER { host.facts.server } else { host.facts.agent };
@@ -63,7 +61,7 @@ impl Reach {
         reach.passed =
             try_join_all(hosts.iter().enumerate().map(|(source, host)| host.ask(Step::Probe(of(source)))))
                 .await?;
-        try_join_all(hosts.iter().zip(listening).map(|(host, child)| host.finish(child))).await?;
+        try_join_all(hosts.iter().zip(listening).map(|(host, script)| host.finish(script))).await?;
         Ok(reach)
     }
 

@@ -20,7 +20,7 @@ use proto::v1::{
 
 use super::{
     approve, as_cause,
-    cluster::{Cluster, Members, known_hosts},
+    cluster::{Cluster, Members},
     remote::Remote,
 };
 use crate::{
@@ -87,7 +87,6 @@ impl Run<'_> {
     /// Shows the plan, and returns its turns if they are to be taken.
     async fn plan(&self) -> Result<Option<Vec<Turn>>, Failure> {
         let Run { cluster, args, .. } = self;
-        let known = known_hosts(&cluster.context)?;
         client::nodes::wait_until_known(&cluster.client).await?;
         let incomplete = async |_: &Members| Ok(checks::incomplete_groups(&self.status().await?).next());
         // A group that still lacks a member after this wait becomes an obstacle of the plan.
@@ -97,11 +96,13 @@ impl Run<'_> {
         named.extend(members.names().filter(|_| args.hosts.is_empty()));
         let (mut turns, mut obstacles) = (Vec::<Turn>::new(), checks::obstacles(&status));
         for named in named {
-            let Some(destination) = known.get(named).or(args.hosts.iter().find(|it| *it == named)) else {
-                obstacles.push(format!("the context does not know {named}; name it, as in `root@{named}`"));
+            if args.hosts.is_empty() && cluster.destinations(&members.named(named))?.is_empty() {
+                obstacles
+                    .push(format!("the destination of {named} is unknown; name it, as in `root@{named}`"));
                 continue;
-            };
-            let host = Remote::open_installed(destination, &args.options.from).await?;
+            }
+            let host = cluster.open(&members, named, &args.options.from).await?;
+            let destination = &host.destination;
             let node = members.node_of(&host.facts);
             let stage = node.map_or(Stage::Due, |it| checks::stage(it, &host.facts.boot_id, status.now));
             obstacles.extend(obstacle(&host, &members, stage).map(|it| format!("{destination}: {it}")));
@@ -134,7 +135,9 @@ impl Run<'_> {
         if !approve(&plan, obstacles, &args.options)? {
             return Ok(None);
         }
-        turns.iter().try_for_each(|turn| cluster.remember(&turn.host, &members))?;
+        for turn in &turns {
+            cluster.remember(&turn.host, &members).await?;
+        }
         Ok(Some(turns))
     }
 
@@ -173,7 +176,8 @@ impl Run<'_> {
                 self.label(node, CORDON_LABEL, Some(checks::as_label(reason.as_deref()))).await?;
             }
             if !matches!(scheduling, Scheduling::Draining { .. }) {
-                self.change(node, Change::Drain(Drain { within_ms: None, reason: Some(REASON.to_owned()) }))
+                self.cluster
+                    .change(node, Change::Drain(Drain { within_ms: None, reason: Some(REASON.to_owned()) }))
                     .await?;
             }
         }
@@ -224,7 +228,7 @@ impl Run<'_> {
     /// Ends the drain of this command, but not that of a user.
     async fn reopen(&self, node: NodeId) -> Result<(), Failure> {
         match checks::is_own_drain(&self.node(node).await?) {
-            true => self.change(node, Change::Uncordon(Uncordon {})).await,
+            true => self.cluster.change(node, Change::Uncordon(Uncordon {})).await,
             false => Ok(()),
         }
     }
@@ -233,7 +237,8 @@ impl Run<'_> {
         let found = self.node(node).await?;
         let reason = found.labels.get(CORDON_LABEL).filter(|_| !checks::is_own_drain(&found));
         let Some(reason) = reason.cloned() else { return Ok(()) };
-        self.change(node, Change::Cordon(Cordon { reason: Some(reason).filter(|it| !it.is_empty()) }))
+        self.cluster
+            .change(node, Change::Cordon(Cordon { reason: Some(reason).filter(|it| !it.is_empty()) }))
             .await?;
         self.label(node, CORDON_LABEL, None).await
     }
@@ -273,12 +278,7 @@ impl Run<'_> {
     async fn label(&self, node: NodeId, name: &str, value: Option<String>) -> Result<(), Failure> {
         let unset = Vec::from_iter(value.is_none().then(|| name.to_owned()));
         let set = value.map(|value| (name.to_owned(), value)).into_iter().collect();
-        self.change(node, Change::Label(Label { set, unset })).await
-    }
-
-    async fn change(&self, node: NodeId, change: Change) -> Result<(), Failure> {
-        let request = v1::ChangeNodeRequest { node: node.to_string(), change: Some(change) };
-        Ok(self.cluster.client.clone().change_node(request).await.map(drop)?)
+        self.cluster.change(node, Change::Label(Label { set, unset })).await
     }
 }
 

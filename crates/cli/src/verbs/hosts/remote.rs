@@ -3,18 +3,20 @@
 //! Remote commands contain only constants and a checksum. Names, tokens and the password of sudo travel on standard input.
 
 use std::{
+    collections::BTreeSet,
     io::{IsTerminal as _, stdin},
+    net::{IpAddr, Ipv4Addr},
     process::Stdio,
     sync::Arc,
 };
 
 use client::text::shell_word;
-use dial::ssh;
+use dial::ssh::{Destination, Login, Ssh};
 use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
-    process::Child,
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    process::ChildStdout,
 };
 use zeroize::Zeroizing;
 
@@ -30,11 +32,14 @@ use crate::{
 };
 
 const INSTALLED: &str = "/usr/local/bin/wharf /usr/bin/wharf";
+const DATA: &str = "/var/lib/wharf";
 const CONCURRENT_HOSTS: usize = 8;
+/// Fits into a pipe on all systems.
+const PART_BYTES: usize = 8 << 10;
 /// The exit code for the errors of `ssh` itself.
 const SSH_FAILED: i32 = 255;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Remote {
     pub destination: String,
     /// The output of `uname -sm`.
@@ -49,49 +54,58 @@ pub(super) struct Remote {
     password: Zeroizing<String>,
 }
 
-/// Returns the distinct hosts that could be examined, and each other destination with the reason.
-pub(super) async fn open_all(
-    destinations: &[String],
-    release: &Option<String>,
-) -> (Vec<Remote>, Vec<(String, String)>) {
-    let (mut programs, mut logins) = (Programs::new(release.clone()), Vec::new());
-    // One after the other, because `ssh` and `sudo` can ask questions.
-    for (_, destination) in
-        destinations.iter().enumerate().filter(|(at, it)| !destinations[..*at].contains(it))
-    {
-        eprint(&format!("examining {destination}\n"));
-        let login = async {
-            let host = Remote::log_in(destination).await?;
-            Ok::<_, Failure>((programs.get(&host.system).await?, host))
-        };
-        logins.push((destination, login.await));
+/// Examines hosts with the program that they would get.
+pub(super) struct Opener {
+    programs: Programs,
+    tried: BTreeSet<String>,
+    /// The distinct hosts that could be examined.
+    pub hosts: Vec<Remote>,
+    /// Each other destination, with the reason.
+    pub failures: Vec<(String, String)>,
+}
+
+impl Opener {
+    pub fn new(release: &Option<String>) -> Opener {
+        let programs = Programs::new(release.clone());
+        Opener { programs, tried: BTreeSet::new(), hosts: Vec::new(), failures: Vec::new() }
     }
-    let examine = async |login: Result<(Arc<Program>, Remote), Failure>| {
-        let (program, mut host) = login?;
-        host.upload(&program).await?;
-        host.examine().await.map(|()| host)
-    };
-    let examining =
-        stream::iter(logins).map(async |(destination, login)| (destination, examine(login).await));
-    let (mut hosts, mut failures) = (Vec::<Remote>::new(), Vec::new());
-    for (destination, result) in examining.buffered(CONCURRENT_HOSTS).collect::<Vec<_>>().await {
-        match result {
-            Ok(host) if hosts.iter().any(|it| it.facts.boot_id == host.facts.boot_id) => {}
-            Ok(host) => hosts.push(host),
-            Err(failure) => {
-                failures.push((destination.clone(), format!("{destination}: {}", as_cause(&failure))))
+
+    pub async fn open(&mut self, destinations: &[String]) {
+        let Opener { programs, tried, hosts, failures } = self;
+        let mut logins = Vec::new();
+        // One after the other, because `ssh` and `sudo` can ask questions.
+        for destination in destinations.iter().filter(|it| tried.insert(it.to_string())) {
+            eprint(&format!("examining {destination}\n"));
+            let login = async {
+                let host = Remote::log_in(destination).await?;
+                Ok::<_, Failure>((programs.get(&host.system).await?, host))
+            };
+            logins.push((destination, login.await));
+        }
+        let examine = async |login: Result<(Arc<Program>, Remote), Failure>| {
+            let (program, mut host) = login?;
+            host.upload(&program).await?;
+            host.examine().await.map(|()| host)
+        };
+        let examining =
+            stream::iter(logins).map(async |(destination, login)| (destination, examine(login).await));
+        for (destination, result) in examining.buffered(CONCURRENT_HOSTS).collect::<Vec<_>>().await {
+            match result {
+                Ok(host) if hosts.iter().any(|it| it.facts.boot_id == host.facts.boot_id) => {}
+                Ok(host) => hosts.push(host),
+                Err(failure) => {
+                    failures.push((destination.clone(), format!("{destination}: {}", as_cause(&failure))))
+                }
             }
         }
     }
-    (hosts, failures)
 }
 
-/// Returns the value of a setting of `ssh` for a destination, such as `hostname`.
-pub(super) async fn setting(destination: &str, name: &str) -> Option<String> {
-    let output = ssh::command(destination, &["-G"]).stdin(Stdio::null()).output().await.ok()?;
-    String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(' ')?.to_owned()))
+/// A script that runs on a host.
+pub(super) struct Script {
+    host: Destination,
+    ssh: Ssh,
+    output: BufReader<ChildStdout>,
 }
 
 impl Remote {
@@ -122,11 +136,14 @@ impl Remote {
         Ok(host)
     }
 
-    /// Examines a host with its own program, unless that is missing or too old.
+    /// Examines a host with its own program, unless that is missing or too old. Fails if wharf has never been there.
     pub async fn open_installed(destination: &str, release: &Option<String>) -> Result<Remote, Failure> {
         let mut host = Remote::log_in(destination).await?;
         host.program = host.find_program(INSTALLED, "$p host step --help").await?;
         if host.program.is_empty() {
+            if host.find_program(&format!("{DATA} {UPLOADS}"), "[ -e $p ]").await?.is_empty() {
+                return Err(Failure::new(format!("{destination} has no wharf")));
+            }
             host.upload(&*Programs::new(release.clone()).get(&host.system).await?).await?;
         }
         host.examine().await.map(|()| host)
@@ -150,7 +167,10 @@ impl Remote {
             self.program = path;
         }
         let unfit = |failure| {
-            Failure::new("the program does not run there").because(as_cause(&failure)).help(programs::HELP)
+            Failure::new("the program does not run there").because(as_cause(&failure)).help(format!(
+                "build it with `deploy/build`, which needs no C library there, or {}",
+                programs::HELP
+            ))
         };
         self.run(&format!("{} host step --help", shell_word(&self.program)), &[])
             .await
@@ -166,6 +186,28 @@ impl Remote {
         Ok(())
     }
 
+    /// Returns the answer of the installed program, unless that is missing, broken or too old.
+    pub async fn installed_facts(&self) -> Option<Facts> {
+        let program =
+            self.find_program(INSTALLED, "$p host step --help").await.ok().filter(|it| !it.is_empty())?;
+        let installed = Remote { program, ..self.clone() };
+        installed.ask(Step::Examine { program: self.program.clone().into() }).await.ok()
+    }
+
+    /// Returns the name or address to which `ssh` connects.
+    pub async fn host_name(&self) -> Option<String> {
+        Destination::of(&self.destination).await.setting("hostname").map(str::to_owned)
+    }
+
+    /// Returns the addresses at which `ssh` reaches the host. Behind NAT, the host itself does not know them.
+    pub async fn public_addresses(&self) -> Vec<Ipv4Addr> {
+        let name = self.host_name().await.unwrap_or_default();
+        let found = tokio::net::lookup_host((name.as_str(), 0)).await.into_iter().flatten();
+        let of_ipv4 =
+            found.filter_map(|it| if let IpAddr::V4(address) = it.ip() { Some(address) } else { None });
+        of_ipv4.filter(|address| !address.is_loopback()).collect()
+    }
+
     pub async fn execute(&self, step: Step) -> Result<(), Failure> {
         self.ask(step).await
     }
@@ -176,11 +218,14 @@ impl Remote {
     }
 
     /// Returns when the host listens. It does until [`Remote::finish`].
-    pub async fn listen(&self, secret: u64) -> Result<Child, Failure> {
-        let mut child = self.begin(Step::Listen { secret }).await?;
-        let mut lines = BufReader::new(child.stdout.as_mut().expect("it is a pipe")).lines();
-        while lines.next_line().await.ok().flatten().is_some_and(|line| line != "null") {}
-        Ok(child)
+    pub async fn listen(&self, secret: u64) -> Result<Script, Failure> {
+        let mut script = self.begin(Step::Listen { secret }).await?;
+        let mut lines = (&mut script.output).lines();
+        self.unless_lost(&script.host, async {
+            while lines.next_line().await.ok().flatten().is_some_and(|line| line != "null") {}
+        })
+        .await?;
+        Ok(script)
     }
 
     /// Runs a script, and returns the last line of its output. Login scripts can print others before.
@@ -188,44 +233,62 @@ impl Remote {
         self.finish(self.start(script, input).await?).await
     }
 
-    async fn begin(&self, step: Step) -> Result<Child, Failure> {
+    async fn begin(&self, step: Step) -> Result<Script, Failure> {
         let line = format!("{}\n", serde_json::json!(step));
         self.start(&format!("{} host step", shell_word(&self.program)), line.as_bytes()).await
     }
 
-    async fn start(&self, script: &str, input: &[u8]) -> Result<Child, Failure> {
-        let mut command = ssh::command(&self.destination, &["-oConnectTimeout=30"]);
+    async fn start(&self, script: &str, input: &[u8]) -> Result<Script, Failure> {
+        let host = Destination::of(&self.destination).await;
+        let mut command = host.command(&[], Login::Attended);
         command.arg(format!("{}sh -c {}", self.sudo, shell_word(&format!("echo; {script}"))));
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().or_fail("cannot run ssh")?;
-        for bytes in [self.password.as_bytes(), input] {
-            // The messages of `ssh` explain a closed pipe.
-            let _ = child.stdin.as_mut().expect("it is a pipe").write_all(bytes).await;
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut ssh = Ssh::spawn(command).or_fail("cannot run ssh")?;
+        let mut output = BufReader::new(ssh.child.stdout.take().expect("it is a pipe"));
+        let pipe = ssh.child.stdin.as_mut().expect("it is a pipe");
+        // The messages of `ssh` explain a closed pipe.
+        let (first, rest) = input.split_at(input.len().min(PART_BYTES));
+        let _ = pipe.write_all(self.password.as_bytes()).await.and(pipe.write_all(first).await);
+        // The first output ends the login. With a wrong password, sudo would wait for another one instead.
+        if self.password.is_empty() {
+            let _ = self.unless_lost(&host, ssh.attend(output.fill_buf())).await?;
         }
-        Ok(child)
+        // Each part that the host accepts is a sign of life.
+        for part in rest.chunks(PART_BYTES) {
+            let _ = self
+                .unless_lost(&host, ssh.child.stdin.as_mut().expect("it is a pipe").write_all(part))
+                .await?;
+        }
+        Ok(Script { host, ssh, output })
     }
 
-    pub async fn finish(&self, child: Child) -> Result<String, Failure> {
-        let (output, host) =
-            (child.wait_with_output().await.or_fail("cannot wait for ssh")?, &self.destination);
-        let failure = match output.status.code() {
-            Some(0) => {
-                return Ok(String::from_utf8_lossy(&output.stdout)
-                    .lines()
-                    .last()
-                    .unwrap_or_default()
-                    .to_owned());
-            }
-            Some(SSH_FAILED) | None => Failure::new(format!("the connection to {host} has failed"))
-                .help("when ssh reaches the host, run the same command again"),
-            Some(_) => Failure::new(format!("a step on {host} has failed")),
+    pub async fn finish(&self, Script { host, mut ssh, mut output }: Script) -> Result<String, Failure> {
+        drop(ssh.child.stdin.take());
+        let mut printed = Vec::new();
+        let end = async {
+            let _ = tokio::join!(output.read_to_end(&mut printed), ssh.read_errors());
+            ssh.child.wait().await
         };
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(failure.because(if said.is_empty() {
-            output.status.to_string()
-        } else {
-            said.trim().replace("error: ", "")
-        }))
+        let status = self.unless_lost(&host, end).await?.or_fail("cannot wait for ssh")?;
+        let failure = match status.code() {
+            Some(0) => {
+                return Ok(String::from_utf8_lossy(&printed).lines().last().unwrap_or_default().to_owned());
+            }
+            Some(SSH_FAILED) | None => self.connection_failure(),
+            Some(_) => Failure::new(format!("a step on {} has failed", self.destination)),
+        };
+        let said = ssh.errors().await;
+        Err(failure.because(if said.is_empty() { status.to_string() } else { said.replace("error: ", "") }))
+    }
+
+    async fn unless_lost<T>(&self, host: &Destination, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let result = Box::pin(host.unless_lost(work)).await;
+        result.ok_or_else(|| self.connection_failure().because("the host has stopped answering"))
+    }
+
+    fn connection_failure(&self) -> Failure {
+        Failure::new(format!("the connection to {} has failed", self.destination))
+            .help("when ssh reaches the host, run the same command again")
     }
 }
 

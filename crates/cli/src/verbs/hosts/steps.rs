@@ -23,6 +23,13 @@ pub enum Step {
     },
     /// Answers with those that succeed.
     Probe(Vec<Probe>),
+    /// Lets these addresses reach the port of the server.
+    Allow {
+        firewall: Firewall,
+        sources: Vec<Ipv4Addr>,
+    },
+    /// Stops a server that was removed from its cluster, and deletes its data.
+    ForgetServer,
     Install {
         program: PathBuf,
     },
@@ -76,6 +83,21 @@ pub enum Daemon {
     Server,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub enum Firewall {
+    Ufw,
+    Firewalld,
+}
+
+impl std::fmt::Display for Firewall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Firewall::Ufw => "ufw",
+            Firewall::Firewalld => "firewalld",
+        })
+    }
+}
+
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Facts {
@@ -95,8 +117,19 @@ pub struct Facts {
     pub warnings: Vec<String>,
     /// Whether the host has a firewall in which the agent will open its port.
     pub has_firewall: bool,
-    /// The version and the feature level of the program that answers.
+    /// The active firewall, if [`Step::Allow`] knows it.
+    pub firewall: Option<Firewall>,
+    /// Whether no daemon runs on the host or has data there.
+    pub is_unused: bool,
+    /// Whether its server belongs to a working cluster.
+    pub has_leader: bool,
+    /// Whether a command has sent a program, and has not completed.
+    pub has_uploads: bool,
+    /// Whether the host lacks the program, although it may have data.
+    pub is_uninstalled: bool,
+    /// The version, the time of the commit in Unix seconds, and the feature level of the program that answers.
     pub version: String,
+    pub committed_at: u64,
     pub level: u32,
     /// Whether that program is installed, and no daemon runs another.
     pub is_current: bool,

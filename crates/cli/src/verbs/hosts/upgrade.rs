@@ -13,13 +13,13 @@ use model::{ClusterId, Desired, Subject};
 
 use super::{
     approve, as_cause,
-    cluster::{Cluster, Members, known_hosts},
-    remote::{self, Remote},
-    steps::{Daemon, Step},
+    cluster::{Cluster, Members},
+    remote::{Opener, Remote},
+    steps::{Daemon, Facts, Step},
 };
 use crate::{
     args::{self, Global, hosts::Upgrade},
-    contexts,
+    contexts::{self, Contexts},
     exit::{Code, Failure, OrFail as _},
     output::say,
     verbs::{backup, ui},
@@ -39,10 +39,7 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
             return Err(failure.help("the servers have their previous program again; see `wharf status`"));
         }
     };
-    let (members, mut known) = (cluster.members().await?, known_hosts(&cluster.context)?);
-    known.retain(|name, _| members.names().any(|it| it == name));
-    let destinations = Vec::from_iter(args.hosts.iter().chain(known.values()).cloned());
-    let (mut hosts, failures) = remote::open_all(&destinations, &args.options.from).await;
+    let (mut hosts, failures) = open(&cluster, &args).await?;
     client::nodes::wait_until_known(&cluster.client).await?;
     let members = cluster.members().await?;
     hosts.retain(|host| args.hosts.contains(&host.destination) || members.name_of(&host.facts).is_some());
@@ -56,6 +53,15 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
     });
 
     let mut obstacles = obstacles(&hosts, &members);
+    for host in hosts.iter().filter(|host| !host.facts.is_current && !args.downgrade) {
+        let newer = host.installed_facts().await.filter(|installed| is_older(&host.facts, installed));
+        obstacles.extend(newer.map(|installed| {
+            format!(
+                "{}: {} is older than its {}; update wharf on this machine, or add --downgrade",
+                host.destination, host.facts.version, installed.version
+            )
+        }));
+    }
     let is_blocked = !obstacles.is_empty();
     obstacles.splice(..0, failures.into_iter().map(|(_, reason)| reason).filter(|_| is_blocked));
     let lines = hosts.iter().map(|Remote { destination, facts, .. }| {
@@ -71,7 +77,7 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
         return Ok(Code::Done);
     }
 
-    hosts.iter().try_for_each(|host| cluster.remember(host, &members))?;
+    remember(&cluster, &hosts).await?;
     if hosts.iter().any(|host| !host.facts.is_current) {
         back_up(&cluster, &members).await?;
     }
@@ -82,14 +88,53 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
         upgrade(&cluster, host, &members).await?;
     }
     finish(&cluster, &hosts).await?;
+    // The cluster may have been too old to store destinations.
+    remember(&cluster, &hosts).await?;
     ui::publish::upgrade(&mut cluster.client, DASHBOARD_TIMEOUT).await
+}
+
+/// Examines the named hosts, and then the other members at one of their destinations after the other.
+async fn open(cluster: &Cluster, args: &Upgrade) -> Result<(Vec<Remote>, Vec<(String, String)>), Failure> {
+    let (members, mut opener) = (cluster.members().await?, Opener::new(&args.options.from));
+    opener.open(&args.hosts).await;
+    for choice in 0..2 {
+        let is_open =
+            |name: &&str| opener.hosts.iter().any(|host| members.name_of(&host.facts) == Some(name));
+        let mut destinations = Vec::new();
+        for name in members.names().filter(|name| !is_open(name)) {
+            destinations.extend(cluster.destinations(&members.named(name))?.into_iter().nth(choice));
+        }
+        opener.open(&destinations).await;
+    }
+    Ok((opener.hosts, opener.failures))
+}
+
+async fn remember(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
+    let members = cluster.members().await?;
+    for host in hosts {
+        cluster.remember(host, &members).await?;
+    }
+    Ok(())
+}
+
+/// Compares the numbers of two programs, and then the times of their commits.
+fn is_older(one: &Facts, other: &Facts) -> bool {
+    let number = |it: &Facts| {
+        Vec::from_iter(it.version.split(['.', '+', '-']).take(3).map(|part| part.parse::<u64>().ok()))
+    };
+    let are_dated = one.committed_at > 0 && other.committed_at > 0;
+    number(one) < number(other)
+        || number(one) == number(other) && are_dated && one.committed_at < other.committed_at
 }
 
 /// Takes back an interrupted upgrade that may have cost the quorum. Returns whether there was one.
 async fn revert_servers(global: &Global, args: &Upgrade) -> Result<bool, Failure> {
-    let known = known_hosts(&global.selected_context()?)?.into_values();
-    let (mut hosts, _) =
-        remote::open_all(&Vec::from_iter(known.chain(args.hosts.clone())), &args.options.from).await;
+    let mut opener = Opener::new(&args.options.from);
+    if let Some(context) = global.selected_context()? {
+        opener.open(&Vec::from_iter(Contexts::read()?.get(&context)?.hosts.values().cloned())).await;
+    }
+    opener.open(&args.hosts).await;
+    let mut hosts = opener.hosts;
     hosts.retain(|Remote { facts, .. }| {
         facts.server.is_some() && facts.upgraded_at.is_some_and(|at| facts.holds_level || at == facts.level)
     });
@@ -246,4 +291,22 @@ async fn finish(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
         .await?;
     say(format_args!("all hosts are upgraded and healthy, at feature level {level}"));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_decide_before_the_times_of_commits() {
+        let program = |version: &str, committed_at| Facts {
+            version: version.to_owned(),
+            committed_at,
+            ..Facts::default()
+        };
+        assert!(is_older(&program("0.9.0+b", 2), &program("0.10.0+a", 1)));
+        assert!(!is_older(&program("0.10.0", 1), &program("0.9.0+b", 2)));
+        assert!(is_older(&program("0.5.0+b", 1), &program("0.5.0+a", 2)));
+        assert!(!is_older(&program("0.5.0", 0), &program("0.5.0+a", 2)));
+    }
 }

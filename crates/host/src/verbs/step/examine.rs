@@ -5,11 +5,12 @@ use std::{
     io::ErrorKind,
     net::{TcpListener, UdpSocket},
     path::Path,
+    time::Duration,
 };
 
 use cli::{
     Failure, OrFail as _, args,
-    steps::{Facts, Joined},
+    steps::{Facts, Joined, UPLOADS},
 };
 use client::display::size;
 use model::{
@@ -17,7 +18,7 @@ use model::{
     reserved_ports::{OVERLAY, RESOLVER, SERVERS, UNENCRYPTED_OVERLAY},
 };
 
-use super::{level_hold, runs_installed};
+use super::{firewall, level_hold, runs_installed};
 use crate::{
     installation,
     membership::{Membership, trust_dir},
@@ -30,8 +31,9 @@ use crate::{
 
 /// With less, `wharf status` reports a full disk.
 const MIN_FREE_BYTES: u64 = 2 << 30;
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn facts(program: &Path) -> Result<Facts, Failure> {
+pub(super) async fn facts(program: &Path, socket: &Path) -> Result<Facts, Failure> {
     let (server, agent) = (joined(HostRole::Server).await?, joined(HostRole::Agent).await?);
     let membership = Membership::read(&default_data(HostRole::Server))?.filter(|_| server.is_some());
     let mut addresses = agent::interface_addresses(args::Agent::PREFIX);
@@ -52,6 +54,11 @@ pub(super) async fn facts(program: &Path) -> Result<Facts, Failure> {
         server,
         agent,
         version: version::get().to_owned(),
+        committed_at: version::build().committed_at,
+        firewall: firewall::active().await,
+        has_leader: server.is_some() && has_leader(socket).await,
+        has_uploads: Path::new(UPLOADS).exists(),
+        is_uninstalled: !installation::program().exists(),
         level: FeatureLevel::NEWEST.0,
         is_current: is_installed && server.iter().chain(&agent).filter_map(|it| it.pid).all(runs_installed),
         upgraded_at: installation::previous_level(),
@@ -60,6 +67,7 @@ pub(super) async fn facts(program: &Path) -> Result<Facts, Failure> {
         holds_level: level_hold().exists(),
         ..Facts::default()
     };
+    facts.is_unused = facts.clusters().next().is_none() && !facts.has_other_data && has_no_data();
     if agent.is_none() {
         check_requirements(&mut facts);
     }
@@ -71,6 +79,20 @@ async fn joined(role: HostRole) -> Result<Option<Joined>, Failure> {
     Ok(Some(Joined { cluster: identity.cluster.0, id: identity.node.0, pid: services::main_pid(role).await }))
 }
 
+async fn has_leader(socket: &Path) -> bool {
+    let ask = async {
+        let mut server = cli::at_socket(socket).await.ok()?.cluster();
+        server.get_cluster(proto::v1::GetClusterRequest {}).await.ok()?.into_inner().leader
+    };
+    matches!(tokio::time::timeout(SERVER_TIMEOUT, ask).await, Ok(Some(_)))
+}
+
+fn has_no_data() -> bool {
+    let of_server = default_data(HostRole::Server);
+    server::cluster::bootstrap::is_unused(&of_server, &trust_dir(&of_server))
+        && agent::known_node(&default_data(HostRole::Agent)).is_none()
+}
+
 fn check_requirements(facts: &mut Facts) {
     let data = Path::new("/var/lib/wharf");
     doctor::examine(data, facts);
@@ -78,11 +100,6 @@ fn check_requirements(facts: &mut Facts) {
         .ancestors()
         .find_map(|folder| rustix::fs::statvfs(folder).ok())
         .map_or(0, |it| it.f_bavail * it.f_frsize);
-    let of_server = default_data(HostRole::Server);
-    let is_unused = || {
-        server::cluster::bootstrap::is_unused(&of_server, &trust_dir(&of_server))
-            && agent::known_node(&default_data(HostRole::Agent)).is_none()
-    };
     let checks = [
         (
             services::has_systemd(),
@@ -101,7 +118,7 @@ fn check_requirements(facts: &mut Facts) {
             ),
         ),
         (
-            facts.server.is_some() || is_unused(),
+            facts.server.is_some() || has_no_data(),
             "/var/lib/wharf has the data of a single-host cluster; stop it, and move the folder away"
                 .to_owned(),
         ),
