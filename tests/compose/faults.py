@@ -241,7 +241,7 @@ FAULTS = {
     "rules-flushed": Fault(On.WEB, sh("nft flush ruleset"), NOTHING),
     # Sysctls
     "forwarding-off": Fault(On.DB, *sysctl("ip_forward", 0)),
-    "arp-ignored": Fault(On.OTHER, *sysctl("conf.all.arp_ignore", 8)),
+    "arp-ignored": Fault(On.OTHER, *sysctl("conf.all.arp_ignore", 8), (must.record("has restored"), must.serve())),
     "ttl-too-small": Fault(On.DB, *sysctl("ip_default_ttl", 1)),
     # Resolvers
     "resolver-closed": Fault(On.WEB, *firewall("input", "meta l4proto { tcp, udp } th dport { 53, 7453 } drop")),

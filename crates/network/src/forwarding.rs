@@ -19,6 +19,7 @@ use crate::{
 };
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
+const ARP_IGNORE: &str = "/proc/sys/net/ipv4/conf/all/arp_ignore";
 const IPV6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 const IPV6_LINKS: &str = "/proc/sys/net/ipv6/conf";
 /// Applies to links that do not exist yet, such as the bridge.
@@ -88,6 +89,20 @@ pub(crate) fn is_off_for(link: &str) -> bool {
 
 pub(crate) fn enable_for(link: &str) -> Result<(), Error> {
     enable_sysctl(setting_of(link).into())
+}
+
+/// Ends the setting with which no link answers ARP requests, and returns whether it was on. Sandboxes and the router then
+/// lose the host, while other hosts keep it in their caches, and so notice nothing.
+pub(crate) fn restore_arp() -> Result<bool, Error> {
+    let is_silent = fs::read_to_string(ARP_IGNORE).is_ok_and(|mode| mode.trim() == "8");
+    if is_silent {
+        fs::write(ARP_IGNORE, "0").map_err(|source| Error::Sysctl {
+            path: ARP_IGNORE.into(),
+            value: "0",
+            source,
+        })?;
+    }
+    Ok(is_silent)
 }
 
 fn setting_of(link: &str) -> String {

@@ -45,6 +45,9 @@ impl Network {
             forwarding::enable_for(link)?;
             restored.push(format!("the forwarding of {link}"));
         }
+        if forwarding::restore_arp()? {
+            restored.push("the answers to ARP requests".to_owned());
+        }
         if self.factory.repair_bridge(&self.config, &self.former)? {
             restored.push(format!("the bridge {}", self.names.bridge));
             // Pooled sandboxes are connected to the old bridge.
