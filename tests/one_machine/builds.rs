@@ -36,6 +36,7 @@ fn check(builder: &str, engine: &str) {
     let deploy = |change: &str| {
         sh(&format!(
             "cd /srv/site; : >../calls; {change}; wharf up -d >../log 2>&1 || {{ cat ../log; exit 1; }}
+            until [ $(wharf ps -n site --no-headers | wc -l) = 1 ]; do ((++n < 600)); sleep 0.2; done
             echo $(grep -cE '^save|docker-archive' ../calls) $(wharf exec site/web -- /busybox cat /page) \
                 $(wharf ps -n site -o 'jsonpath={{[*].revision}}')"
         ))

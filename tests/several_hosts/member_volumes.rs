@@ -91,7 +91,7 @@ fn members_survive_habits_of_compose_and_a_lost_host_without_backups() {
     members(&project, "join, join two, join");
     project.says("wharf scale db 1", 1, &["no majority"]);
 
-    project.ok("mkdir /srv/files; wharf volume import single.1 /srv/files -n other --node host-3");
+    project.ok("mkdir /srv/files; touch /srv/files/row; wharf volume import single.1 /srv/files -n other --node host-3");
     hosts.host(3).lose_power();
     project.wait_for("wharf status", "wharf backup recover-host host-3");
     project.says("wharf node rm host-3", 1, &["wharf backup recover-host host-3"]);

@@ -182,7 +182,7 @@ fn refuses_to_continue_with_member_one_alone_while_it_is_not_ready() {
 fn refuses_to_scale_members_down_to_a_minority() {
     let mut test = Test::with_members(FULL);
     test.script.line("scale #90 db 1", "scale");
-    assert_contains(&test.run("tick"), "1 of the 3 members of default/db are no majority");
+    assert_contains(&test.run("tick"), "1 of the 3 members of db are no majority");
     assert_eq!(test.starts(), "first join join");
 }
 
