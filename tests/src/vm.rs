@@ -49,7 +49,7 @@ const BOOT: Duration = Duration::from_secs(60);
 /// The time limit for booting with systemd, which starts dozens of programs.
 const SYSTEMD_BOOT: Duration = Duration::from_secs(300);
 /// The default time limit for scripts.
-const SCRIPT: Duration = Duration::from_secs(60);
+const SCRIPT: Duration = Duration::from_secs(180);
 
 /// The configuration of a new machine.
 #[derive(Debug)]

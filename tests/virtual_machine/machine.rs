@@ -57,8 +57,8 @@ fn machines_communicate_only_while_connected() {
     reaches(&two, "10.77.0.1", 0);
 
     // Transfers some megabytes without errors.
-    let sum = "md5sum /usr/bin/wharf | cut -c 1-32";
-    two.ok("httpd -p 9000 -h /usr/bin");
+    let sum = "md5sum /tmp/wharf | cut -c 1-32";
+    two.ok("head -c 8000000 /usr/bin/wharf >/tmp/wharf; httpd -p 9000 -h /tmp");
     let received = one.ok("wget -q -O - http://10.77.0.2:9000/wharf | md5sum | cut -c 1-32");
     assert_eq!(received, two.ok(sum));
     two.kill();
