@@ -123,7 +123,8 @@ fn hosts_are_added_and_removed_in_every_state() {
     laptop.says("wharf host add root@10.77.0.12", 0, &["delete the data of its removed server"]);
     wait_for_hosts(&laptop, healthy);
     laptop.ok("ssh root@10.77.0.12 wharf host uninstall");
-    laptop.says("wharf host rm host-2", 0, &["host-2 is removed"]);
+    laptop.says("wharf host rm host-2", 1, &["has copies of volumes that the cluster does not know"]);
+    laptop.says("wharf node rm --force host-2; wharf host rm host-2", 0, &["host-2 is removed"]);
     assert!(!hosts.host(2).path("/var/lib/wharf/server").exists());
     wait_for_hosts(&laptop, "host-1 ready ready,host-3 ready ready");
 }
