@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 
 import { SOON_MS } from "./chromium.js";
 
-const SCRIPT = readFileSync(new URL("../../crates/dashboard/assets/live.js", import.meta.url), "utf8");
+const SCRIPT = readFileSync(new URL("../../crates/user/dashboard/assets/live.js", import.meta.url), "utf8");
 
 function render({ names, version }, query) {
   const option = (name) => `<option ${query.get("namespace") === name ? "selected" : ""}>${name}</option>`;

@@ -11,7 +11,7 @@ use tests::{
 use crate::virtual_machine::host::Host;
 
 const SOON: Duration = Duration::from_secs(180);
-/// Set by `tests/run` to the packet tests of `crates/network`.
+/// Set by `tests/run` to the packet tests of `crates/node/network`.
 const PROGRAM: &str = "WHARF_NETWORK_TESTS";
 
 #[test]

@@ -1,0 +1,199 @@
+//! The meaning of Compose files. Each file in `tests/translations` has its manifests and messages beside it.
+//!
+//! `UPDATE_EXPECT=1 cargo test -p compose` updates them and the manual. Review the differences before committing them.
+
+use std::{fmt::Write as _, fs, path::Path};
+
+use compose::Translation;
+use manifest::{DeclaredValues, Errors, Form, Problem};
+use model::{Declaration, ValueSetKind};
+
+use crate::memory::Memory;
+
+pub const PASSWORD: &str = "hunter2";
+
+/// Returns the files that the Compose files of these tests refer to.
+pub fn project_files() -> Memory {
+    let texts = [
+        (".env", "TAG=1.2\nDB_PASSWORD=hunter2\nEMPTY=\nLOGIN=hunter2\nSPLIT_TOKEN=hunter2 again\n"),
+        ("Dockerfile", "FROM scratch\n"),
+        ("nginx/site.conf", "server {}\n"),
+        ("data/public/logo.txt", "logo"),
+        ("empty/.gitkeep", ""),
+        ("app.sqlite", ""),
+        ("pg/PG_VERSION", "17"),
+        (
+            "proxy/traefik.toml",
+            "entryPoints.websecure.http.middlewares = ['lan@file']\nproviders.file.directory = '/etc/traefik/conf'",
+        ),
+        ("proxy/conf/lan.yml", "http: {middlewares: {lan: {ipAllowList: {sourceRange: [10.0.0.0/8]}}}}"),
+        (
+            "proxy/conf/staff.yml",
+            "http: {middlewares: {staff: {chain: {middlewares: [pw]}}, pw: {basicAuth: {usersFile: /etc/traefik/users}}}}",
+        ),
+        ("proxy/users", "# staff\r\nada:{SHA}Kzug5zIiQ3NWioakduUxNzyVkco=\r\n"),
+    ];
+    Memory::of(&texts)
+        .with("init/01-users.sh", b"#!/bin/sh\n", 0o755)
+        .with("init/seed/rows.bin", &[0, 159], 0o644)
+        .with("tls.key", b"key", 0o600)
+        .with("large/blob", &vec![0; (1 << 20) + 1], 0o644)
+}
+
+pub fn translate(files: &Memory, text: &str) -> Result<Translation, Errors> {
+    let files = files.clone().with("compose.yaml", text.as_bytes(), 0o644);
+    compose::translate(&compose::load(&files.request())?, None, &files)
+}
+
+pub fn manifest_of(object: &Declaration) -> String {
+    match object {
+        Declaration::Service(service) => manifest::to_yaml(service, Form::Short),
+        Declaration::ValueSet(set) => {
+            let (labels, annotations, values) = (&set.labels, &set.annotations, set.values.as_ref());
+            manifest::yaml(&manifest::values_to_json(DeclaredValues {
+                key: &set.key,
+                labels,
+                annotations,
+                values,
+            }))
+        }
+        Declaration::Namespace(_) => panic!("only administrators may apply a namespace"),
+    }
+}
+
+/// Checks that the objects are valid, that their manifests mean the same, and that only secrets have the password.
+pub fn check_result(translation: &Translation) {
+    for object in &translation.objects {
+        manifest::check_declaration(object).unwrap();
+        let text = manifest_of(object);
+        let mut parsed =
+            manifest::parse("printed", &text).unwrap_or_else(|errors| panic!("{errors}")).objects;
+        if let (Declaration::Service(parsed), Declaration::Service(service)) = (&mut parsed[0], object) {
+            parsed.keep_replicas = service.keep_replicas;
+        }
+        assert_eq!(parsed, std::slice::from_ref(object));
+    }
+}
+
+fn messages(label: &str, problems: &[Problem]) -> String {
+    problems.iter().fold(String::new(), |mut text, problem| {
+        let at = problem.at.as_ref().unwrap();
+        writeln!(text, "# {label} at {}:{}: {}", at.source_name, at.line, problem.message).unwrap();
+        problem.help.iter().for_each(|help| writeln!(text, "#   {help}").unwrap());
+        text
+    })
+}
+
+fn shown(result: &Result<Translation, Errors>) -> String {
+    let translation = match result {
+        Ok(translation) => translation,
+        Err(errors) => return messages("error", errors.problems()),
+    };
+    let mut text = messages("warning", &translation.warnings) + &messages("obstacle", &translation.obstacles);
+    for build in &translation.builds {
+        writeln!(
+            text,
+            "# build {} from {} with {:?} {:?}",
+            build.image, build.context, build.options, build.args
+        )
+        .unwrap();
+    }
+    for folder in translation.data_folders.iter().filter(|folder| folder.has_content) {
+        writeln!(text, "# copy {} into {}", folder.path.display(), folder.volume).unwrap();
+    }
+    translation.objects.iter().fold(text, |text, object| format!("{text}---\n{}", manifest_of(object)))
+}
+
+fn compare(path: &Path, actual: &str) {
+    expect_test::expect_file![path].assert_eq(actual);
+}
+
+/// Returns the Compose files of these tests, with their paths.
+pub fn examples() -> Vec<(std::path::PathBuf, String)> {
+    let folder = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/translations")).unwrap();
+    let paths = folder.map(|entry| entry.unwrap().path()).filter(|path| path.extension().unwrap() == "yaml");
+    let mut examples: Vec<_> = paths.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect();
+    examples.sort();
+    assert!(!examples.is_empty());
+    examples
+}
+
+#[test]
+fn translations_equal_their_expected_manifests_and_messages() {
+    for (path, text) in examples() {
+        let result = translate(&project_files(), &text);
+        compare(&path.with_extension("txt"), &shown(&result));
+        result.iter().for_each(check_result);
+    }
+}
+
+#[test]
+fn passwords_from_outside_occur_only_in_secrets() {
+    for (path, text) in examples() {
+        let mut result = translate(&project_files(), &text);
+        let is_secret = |object: &Declaration| matches!(object, Declaration::ValueSet(set) if set.key.kind == ValueSetKind::Secret);
+        result.iter_mut().for_each(|translation| translation.objects.retain(|object| !is_secret(object)));
+        assert!(!shown(&result).contains(PASSWORD), "{}", path.display());
+    }
+}
+
+#[test]
+fn outside_values_in_commands_probes_and_configs_are_secret_unless_harmless() {
+    let text = "services:\n  a: {image: a, command: 'run ${ROOT} ${ADMIN_PIN} ${PORT} ${DEBUG}', configs: [c],\n      \
+                healthcheck: {test: 'mysql -p${ROOT}'}}\nconfigs: {c: {content: 'login ${ROOT}'}}\n";
+    let files = Memory::of(&[(".env", "ROOT=hunter2\nADMIN_PIN=4711\nPORT=8080\nDEBUG=true")]);
+    let objects = translate(&files, text).unwrap().objects;
+    let is_readable = |object: &&Declaration| !manifest_of(object).contains("kind: Secret");
+    let readable: String = objects.iter().filter(is_readable).map(manifest_of).collect();
+    let found = [PASSWORD, "4711", "8080", "$(DEBUG)"].map(|value| readable.contains(value));
+    assert_eq!(found, [false, false, true, false], "{readable}");
+}
+
+#[test]
+fn callers_are_the_same_with_and_without_profiles() {
+    let rules = |profiles: &str| {
+        let text = format!(
+            "services:\n  x: {{image: a, networks: [other], {profiles}}}\n  y: {{image: a, {profiles}}}\n  \
+             a: {{image: a}}\n  b: {{image: a}}\nnetworks: {{other: }}\n"
+        );
+        let objects = translate(&Memory::of(&[]), &text).unwrap().objects;
+        let a = objects.iter().filter_map(Declaration::as_service).find(|it| it.key.name.as_str() == "a");
+        let rules = a.unwrap().spec.allow_from.iter().flatten();
+        rules.map(|rule| rule.from.to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(["", "profiles: [p]"].map(rules), [["service b", "service y"]; 2]);
+}
+
+#[test]
+fn a_changed_variable_changes_only_the_secret_of_its_users() {
+    let text = "services:\n  a: {image: a, environment: [A, SAME]}\n  b: {image: b, environment: [SAME]}\n";
+    let [before, after] = ["A=1\nSAME=x", "A=2\nSAME=x"]
+        .map(|env| translate(&Memory::of(&[(".env", env)]), text).unwrap().objects);
+    let changed: Vec<String> =
+        before.iter().zip(&after).filter(|(a, b)| a != b).map(|(a, _)| a.key().qualified_name()).collect();
+    assert_eq!(changed, ["project/a-env"]);
+}
+
+#[test]
+fn refuses_more_services_or_list_items_than_the_limits() {
+    let services = |count: usize, body: &str| {
+        let text = (0..count)
+            .fold("services:\n".to_owned(), |text, i| format!("{text}  s{i}: {{image: a{body}}}\n"));
+        translate(&Memory::of(&[]), &text).map(|translation| translation.objects.len())
+    };
+    assert_eq!(services(500, ""), Ok(500));
+    assert!(services(501, "").unwrap_err().to_string().contains("more than 500 services"));
+    let exposed: Vec<String> = (1..3_000).map(|port| port.to_string()).collect();
+    assert!(services(1, &format!(", expose: [{}]", exposed.join(","))).is_err());
+}
+
+#[test]
+fn manual_lists_all_keys_and_has_valid_examples() {
+    const MARKER: &str = "<!-- From here on, `UPDATE_EXPECT=1 cargo test -p compose` writes this file. -->\n";
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy/reference/compose-keys.md");
+    let text = fs::read_to_string(&path).unwrap();
+    let (introduction, _) = text.split_once(MARKER).unwrap();
+    compare(&path, &format!("{introduction}{MARKER}{}", compose::keys_manual()));
+    let example = introduction.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+    translate(&project_files(), example).unwrap_or_else(|errors| panic!("{errors}"));
+}
