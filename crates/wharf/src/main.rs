@@ -1,4 +1,4 @@
-//! The program `wharf`: the commands of the crate `cli`, and on Linux also those of the crate `host`.
+//! The program `wharf`: the commands of the crate `cli`, and on Linux also those of the crate `linux_commands`.
 
 use std::process::ExitCode;
 
@@ -16,8 +16,8 @@ const BUILD: version::Build = version::Build {
 fn main() -> ExitCode {
     version::set(BUILD);
     #[cfg(all(target_feature = "crt-static", target_env = "gnu"))]
-    host::use_built_in_name_services();
-    host::main()
+    linux_commands::use_built_in_name_services();
+    linux_commands::main()
 }
 
 #[cfg(not(all(target_os = "linux", feature = "host")))]

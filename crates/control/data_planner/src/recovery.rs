@@ -289,7 +289,7 @@ pub fn lost_names(ReportedCopies { state, observed }: ReportedCopies<'_>, image:
                 .template
                 .images()
                 .filter(is_loaded)
-                .map(|used| (reference::normal_name(&used.reference), used.digest.as_ref())),
+                .map(|used| (image_name::normal_name(&used.reference), used.digest.as_ref())),
         );
     }
     names.retain(|name, digest| {

@@ -17,11 +17,11 @@ mod requests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use image_name::Reference;
 use model::{
     AccessRole, Name, NeededGrant, PulledImage, PushedName, ReplicaTemplate, RevisionNumber, RoleBinding,
     RolloutPhase, Route, Scope, Service, ServiceKey, ValueSetKey, ValueSetKind, VolumeKey,
 };
-use reference::Reference;
 use store::{PushedImageLookup, State};
 
 pub use error::GrantError;

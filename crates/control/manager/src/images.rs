@@ -19,11 +19,11 @@ pub(crate) mod platforms;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use image_name::{Reference, TaggedName};
 use model::{
     Digest, FeatureLevel, ImagePolicy, ImageRef, Millis, NodeId, NodeImage, Platforms, PulledImage,
     ReplicaTemplate, ServiceKey, Timestamp, UnreachableReason,
 };
-use reference::{Reference, TaggedName};
 use store::{Command, ImageNames, NodeReport, Observations, PushedImageLookup, State};
 
 use crate::{Codec, ImageError, Manager, RequestError, proposals::Origin};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use image_archive::IoError;
-use reference::{Digest, ReferenceError};
+use image_name::{Digest, ReferenceError};
 
 use crate::snapshot::SnapshotIdError;
 use crate::unpack::UnpackError;
@@ -39,7 +39,7 @@ pub enum Error {
         "image {image} is for {platform}, but this node is {}; apply the manifest again",
         crate::host_platform()
     )]
-    OtherPlatform { image: String, platform: reference::Platform },
+    OtherPlatform { image: String, platform: image_name::Platform },
     #[error("snapshot {id:?} exists already; remove it before making a new one")]
     SnapshotExists { id: String },
     #[error(transparent)]

@@ -10,7 +10,7 @@ use image_archive::{
     Platforms,
     load::{LoadError, describe, oci},
 };
-use reference::Digest;
+use image_name::Digest;
 
 use crate::{Keep, Origin, PullError, platforms::Stored, store::Store};
 

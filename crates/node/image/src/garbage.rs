@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use image_archive::{At, IoError};
-use reference::Digest;
+use image_name::Digest;
 
 use crate::durable::sync_directory;
 use crate::error::Error;

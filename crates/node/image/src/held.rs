@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use image_archive::{At, IoError};
-use reference::Digest;
+use image_name::Digest;
 
 use crate::store::{Inner, Store};
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use image_archive::document::{Descriptor, IndexDocument, OCI_INDEX};
-use reference::{Digest, Platform, TaggedName};
+use image_name::{Digest, Platform, TaggedName};
 
 const NAME: &str = "org.opencontainers.image.ref.name";
 const CREATED: &str = "org.opencontainers.image.created";
@@ -50,7 +50,7 @@ pub(crate) enum IndexError {
     #[error("it is not an OCI image index")]
     Json(#[source] serde_json::Error),
     #[error("it lists an image under the bad name {0:?}")]
-    Name(String, #[source] reference::ReferenceError),
+    Name(String, #[source] image_name::ReferenceError),
 }
 
 impl Index {

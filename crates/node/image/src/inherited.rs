@@ -28,7 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use image_archive::{At, IoError};
-use reference::Digest;
+use image_name::Digest;
 use rustix::io::Errno;
 
 use crate::durable::{make_directory, replace_file};

@@ -14,7 +14,7 @@ use image_archive::blob::{Blobs, Staged};
 use image_archive::document::{self, Descriptor, IndexDocument, ListOrManifest};
 use image_archive::load::{LoadError, Source, describe, oci};
 use image_archive::{Platforms, host_platform};
-use reference::{Digest, Platform};
+use image_name::{Digest, Platform};
 
 use crate::pull::{Documents, Origin, PullError};
 use crate::store::Store;

@@ -17,8 +17,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use image_archive::blob::read_document;
 use image_archive::document::{self, ConfigDocument, ImageConfig, Manifest};
 use image_archive::{At, IoError};
+use image_name::Digest;
 use parking_lot::{Condvar, Mutex};
-use reference::Digest;
 use rustix::io::Errno;
 
 use crate::durable::make_directory;

@@ -20,8 +20,8 @@ use image_archive::document::{Descriptor, ListOrManifest, Typed};
 use image_archive::load::manifests::Chosen;
 use image_archive::load::{LoadError, Source, describe, oci, stage_error};
 use image_archive::{IoError, Platforms};
+use image_name::Digest;
 use parking_lot::Mutex;
-use reference::Digest;
 
 use crate::durable::sync_directory;
 use crate::error::Error;
@@ -143,7 +143,7 @@ impl Store {
 pub(crate) struct Fetched {
     pub(crate) pin: Pin,
     pub(crate) image: Arc<ParsedImage>,
-    pub(crate) platform: reference::Platform,
+    pub(crate) platform: image_name::Platform,
 }
 
 impl Inner {

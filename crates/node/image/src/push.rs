@@ -22,8 +22,8 @@ use std::time::{Duration, SystemTime};
 
 use image_archive::digest::Hasher;
 use image_archive::{At, IoError, Platforms, host_platform};
+use image_name::{Digest, Platform};
 use parking_lot::{Mutex, MutexGuard};
-use reference::{Digest, Platform};
 
 use crate::durable::{replace_file, sync_directory};
 use crate::error::Error;

@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 use image_archive::blob::{Blobs, Staging};
 use image_archive::load::Image;
 use image_archive::{At, IoError};
+use image_name::{Digest, Reference, TaggedName};
 use parking_lot::{Mutex, MutexGuard};
-use reference::{Digest, Reference, TaggedName};
 use rustix::fs::FlockOperation;
 
 use crate::durable::{Trash, make_directory, replace_file};

@@ -29,7 +29,7 @@ use std::rc::Rc;
 use image_archive::advice;
 use image_archive::blob::Staging;
 use image_archive::digest::Hashing;
-use reference::Digest;
+use image_name::Digest;
 use tarball::{Kind, Member, Members, TarError, shown};
 
 use entry_path::{EntryPath, MAX_PATH_BYTES, Role};

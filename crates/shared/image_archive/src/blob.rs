@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use reference::Digest;
+use image_name::Digest;
 
 use crate::digest::Hasher;
 use crate::io_error::{At, IoError};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use reference::Digest;
+use image_name::Digest;
 use sha2::{Digest as _, Sha256};
 
 /// Computes a digest incrementally, and counts the bytes.

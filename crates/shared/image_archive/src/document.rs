@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
-use reference::Digest;
+use image_name::Digest;
 use tarball::shown;
 
 pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -268,17 +268,17 @@ impl From<ImageConfig> for RunConfig {
 impl ConfigDocument {
     /// Returns the platform of the image; `None` if it is not Linux. Hand-made images may omit it, and are then assumed
     /// to match this host.
-    pub fn platform(&self) -> Option<reference::Platform> {
+    pub fn platform(&self) -> Option<image_name::Platform> {
         let architecture =
             if self.architecture.is_empty() { host_architecture() } else { &self.architecture };
-        reference::Platform::linux(architecture).ok().filter(|_| self.os.is_empty() || self.os == "linux")
+        image_name::Platform::linux(architecture).ok().filter(|_| self.os.is_empty() || self.os == "linux")
     }
 }
 
 impl Platform {
     /// Returns the platform without its variant; `None` if it is not Linux.
-    pub fn parsed(&self) -> Option<reference::Platform> {
-        reference::Platform::linux(&self.architecture).ok().filter(|_| self.os == "linux")
+    pub fn parsed(&self) -> Option<image_name::Platform> {
+        image_name::Platform::linux(&self.architecture).ok().filter(|_| self.os == "linux")
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use reference::{Digest, ReferenceError, TaggedName};
+use image_name::{Digest, ReferenceError, TaggedName};
 use serde::Serialize;
 use tarball::{TarError, shown};
 
@@ -182,7 +182,7 @@ pub struct Candidate {
     /// The indexes that lead to the manifest, the outermost last.
     pub lists: Vec<Staged>,
     pub variant: Option<String>,
-    pub platform: reference::Platform,
+    pub platform: image_name::Platform,
 }
 
 /// The verified images of an archive. Their files are in a staging area.
@@ -307,7 +307,7 @@ fn check_config(
     config: &ConfigDocument,
     layers: usize,
     platforms: Platforms,
-) -> Result<reference::Platform, LoadError> {
+) -> Result<image_name::Platform, LoadError> {
     let diff_ids = config.rootfs.diff_ids.len();
     if layers != diff_ids {
         return Err(LoadError::LayerCount { file: file.to_owned(), layers, diff_ids });

@@ -1,6 +1,6 @@
 //! The selection of platforms from an image, and the order of the variants of an architecture.
 
-use reference::Platform;
+use image_name::Platform;
 
 use crate::document::host_architecture;
 use crate::load::LoadError;

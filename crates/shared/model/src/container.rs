@@ -211,7 +211,7 @@ impl ImageRef {
 
     /// Whether both references are the same name, however it is written: `app` is `docker.io/library/app:latest`.
     pub fn has_same_name(&self, other: &ImageRef) -> bool {
-        let name = |image: &ImageRef| image.reference.parse::<reference::Reference>().ok();
+        let name = |image: &ImageRef| image.reference.parse::<image_name::Reference>().ok();
         self.reference == other.reference || name(self).is_some_and(|own| Some(own) == name(other))
     }
 }

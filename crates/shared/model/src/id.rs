@@ -2,7 +2,7 @@
 
 use std::{fmt, num::NonZeroU32, str::FromStr, sync::Arc};
 
-pub use reference::{Digest, DigestError};
+pub use image_name::{Digest, DigestError};
 
 use crate::quantity::debug_as_display;
 

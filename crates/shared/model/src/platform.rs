@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-pub use reference::{Platform, PlatformError};
+pub use image_name::{Platform, PlatformError};
 
 use crate::{ImageRef, ReplicaTemplate};
 

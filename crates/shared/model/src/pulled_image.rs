@@ -28,7 +28,7 @@ impl PulledImage {
 
     /// Returns a name that cannot be that of a pushed image, because it has a registry.
     pub fn in_registry(name: &str) -> String {
-        if reference::split_registry(name).0.is_some() {
+        if image_name::split_registry(name).0.is_some() {
             name.to_owned()
         } else {
             format!("docker.io/{name}")
@@ -37,6 +37,6 @@ impl PulledImage {
 
     /// Returns one spelling for all forms of a name: `app:latest` for `docker.io/library/app`.
     pub fn normal_name(name: &str) -> String {
-        reference::normal_name(name)
+        image_name::normal_name(name)
     }
 }

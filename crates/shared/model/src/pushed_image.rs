@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use reference::{Reference, ReferenceError};
+use image_name::{Reference, ReferenceError};
 
-pub use reference::split_registry;
+pub use image_name::split_registry;
 
 use crate::{Digest, Name, Timestamp, id::NameError};
 

@@ -9,7 +9,7 @@
 //!
 //! Start reading at [`codec`] for the format on disk, and at the `.proto` files for the format on the wire.
 
-/// The generated types and gRPC services. After a change of the `.proto` files, `cargo test -p generate` regenerates
+/// The generated types and gRPC services. After a change of the `.proto` files, `cargo test -p proto_codegen` regenerates
 /// them.
 #[allow(missing_debug_implementations, unreachable_pub, clippy::all)]
 pub mod v1 {

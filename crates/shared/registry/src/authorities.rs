@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeSet, env, fs, path::PathBuf, sync::Arc};
 
+use image_name::Digest;
 use parking_lot::RwLock;
-use reference::Digest;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::{

@@ -12,7 +12,7 @@ use hyper::{
     body::{Body as _, Incoming},
     header::{ACCEPT_ENCODING, CONTENT_RANGE, HeaderValue, RANGE, TRANSFER_ENCODING},
 };
-use reference::Digest;
+use image_name::Digest;
 
 use crate::{Credentials, Error, access::Access, attempts::Attempts, body, error::Problem};
 

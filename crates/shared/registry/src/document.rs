@@ -8,7 +8,7 @@ use hyper::{
     body::Incoming,
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
 };
-use reference::{Digest, Reference};
+use image_name::{Digest, Reference};
 use serde::Deserialize;
 use tokio::time::timeout;
 

@@ -1,6 +1,6 @@
 //! Finds the servers that may have an image: its mirrors in order, then the registry itself.
 //!
-//! Names are in the normal form of `reference`: `busybox` means `docker.io/library/busybox`.
+//! Names are in the normal form of `image_name`: `busybox` means `docker.io/library/busybox`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

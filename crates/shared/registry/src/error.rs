@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
-use reference::Digest;
+use image_name::Digest;
 
 use crate::{connect::ConnectError, reason::Reason, retry::Retry};
 

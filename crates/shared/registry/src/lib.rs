@@ -39,7 +39,7 @@ mod transport;
 
 use std::{sync::Arc, time::Duration};
 
-use reference::{Digest, Reference};
+use image_name::{Digest, Reference};
 
 pub use address_filter::AddressFilter;
 pub use blob::Blob;
@@ -92,7 +92,7 @@ impl Client {
 
     /// Starts the download of a blob of exactly `size` bytes.
     ///
-    /// `repository` is in the normal form of [`reference::TaggedName::repository`].
+    /// `repository` is in the normal form of [`image_name::TaggedName::repository`].
     pub async fn blob(
         &self,
         repository: &str,

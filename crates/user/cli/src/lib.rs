@@ -1,6 +1,6 @@
 //! The command line: the grammar of all commands, the commands of users, and their output.
 //!
-//! This crate also compiles for macOS. The crate `host` adds the commands that need Linux; the exports are for it.
+//! This crate also compiles for macOS. The crate `linux_commands` adds the commands that need Linux; the exports are for it.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -88,7 +88,7 @@ pub fn fail(failure: Failure) -> ExitCode {
     failure.exit_code().into()
 }
 
-/// Runs a command of a user. Fails for the commands of the crate `host`.
+/// Runs a command of a user. Fails for the commands of the crate `linux_commands`.
 pub fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     block_on(verbs::run(global, verb))
 }

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use image_name::{Reference, normal_name};
 use model::{
     Digest, FeatureLevel, ImageRef, Mode, Node, ObjectKey, PlacementRules, Platform, Platforms, PushedImage,
     Scheduling, ServiceKey,
 };
-use reference::{Reference, normal_name};
 use scheduler::Eligibility;
 use store::{NodeReport, State};
 

@@ -87,8 +87,10 @@ fn the_manual_states_the_shares_of_missed_and_needless_rollbacks() {
         }
         table += "\n";
     }
-    let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../deploy/reference/canaries.md"))
-            .unwrap();
+    let manual = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../deploy/reference/canaries.md"
+    ))
+    .unwrap();
     assert!(manual.contains(&table), "deploy/reference/canaries.md lacks these rows:\n{table}");
 }

@@ -1,8 +1,8 @@
 //! Credentials for image registries, one per namespace and registry. Only nodes can read the passwords.
 
+use image_name::Reference;
 use model::{FeatureLevel, Name, RegistryLogin, SecretText};
 use proto::v1::{self, open};
-use reference::Reference;
 use store::TrustChange;
 use tonic::{Code, Status};
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use image_name::Reference;
 use model::{
     Declaration, Digest, FeatureLevel, ImageRef, Name, NamespaceSet, Platform, Platforms, ServiceKey,
 };
@@ -12,7 +13,6 @@ use proto::{
     reason::refuse,
     v1::{Reason, open},
 };
-use reference::Reference;
 use store::State;
 use tonic::Status;
 

@@ -1,9 +1,9 @@
 //! Pulls images onto nodes before a service needs them.
 
+use image_name::Reference;
 use manager::Request;
 use model::{FeatureLevel, ImageRef, PulledImage, Timestamp};
 use proto::v1::{self, open};
-use reference::Reference;
 use store::PushChange;
 use tonic::Status;
 

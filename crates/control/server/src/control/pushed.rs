@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use image_name::{Reference, normal_name};
 use manager::{Request, View};
 use model::{Declaration, Digest, ImageRef, Name, NodeId, PushedImage, ReplicaTemplate, ServiceKey};
 use proto::{
     reason::refuse,
     v1::{self, Reason, open},
 };
-use reference::{Reference, normal_name};
 use store::{PushChange, PushedImageLookup, State};
 use supervision::contain;
 use tonic::Status;

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use image_name::Reference;
 use manager::ImageError;
 use model::{Declaration, Digest, FeatureLevel, Name, NodeId, Platforms, ServiceKey};
 use parking_lot::Mutex;
@@ -22,7 +23,6 @@ use proto::{
         relay_frame::{Frame, ResolvedImage},
     },
 };
-use reference::Reference;
 use tonic::Status;
 
 use super::Control;

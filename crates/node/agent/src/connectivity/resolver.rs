@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
+use dns_resolver::Sockets;
 use error_chain::chain;
-use names::Sockets;
 use supervision::KeptSockets;
 
 use crate::host::zone::Names;
@@ -30,7 +30,9 @@ pub(crate) fn spawn(names: &Names, address: Ipv4Addr, kept: KeptSockets) {
         let mut kept = usable(kept, address);
         loop {
             let sockets = kept.take().map_or_else(|| bind(address), Ok);
-            match sockets.and_then(|sockets| names::serve(sockets, zone.clone(), HOST_RESOLVERS.into())) {
+            match sockets
+                .and_then(|sockets| dns_resolver::serve(sockets, zone.clone(), HOST_RESOLVERS.into()))
+            {
                 Ok(_server) => return std::future::pending::<()>().await,
                 Err(error) => {
                     tracing::error!(error = chain(&error), %address, "replicas cannot resolve names: cannot listen");

@@ -10,8 +10,8 @@ use std::{
 use agent_core::ActionError;
 use error_chain::chain;
 use image::{LoadError, PullError};
+use image_name::Reference;
 use model::Digest;
-use reference::Reference;
 use registry::{Client, Credentials, Helper, HelperError, Problem};
 use tokio::{
     sync::{Mutex, Semaphore},
@@ -43,7 +43,7 @@ pub(crate) struct Puller {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PullFailure {
     #[error("{reference:?} is not a valid image name")]
-    Name { reference: String, source: reference::ReferenceError },
+    Name { reference: String, source: image_name::ReferenceError },
     #[error("this node does not pull from {domain}: see the option --registries of its agent")]
     NotAllowed { domain: String },
     #[error("the registry settings of this node are invalid")]

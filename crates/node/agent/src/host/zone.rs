@@ -7,8 +7,8 @@ use std::{
 };
 
 use agent_core::ServiceEndpoints;
+use dns_resolver::{Caller, ServicePort, ServiceRecords, Zone};
 use model::{Assignment, ServiceKey, Slot};
-use names::{Caller, ServicePort, ServiceRecords, Zone};
 use network::{LOOPBACK_RESOLVER, Network};
 use tokio::sync::watch;
 

@@ -13,9 +13,9 @@ use std::{
 
 use bytes::Bytes;
 use image::{Hasher, Keep, Origin};
+use image_name::Reference;
 use model::{Digest, Name};
 use proto::v1::{self, agents_client::AgentsClient};
-use reference::Reference;
 use registry::{Blob, Client, Credentials};
 use supervision::contain;
 use tokio::{runtime::Handle, sync::mpsc, time::timeout};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use error_chain::chain;
 use image::{Image, Store};
+use image_name::{Reference, normal_name};
 use model::{Digest, NodeImage};
 use proto::v1::{
     self,
     relay_frame::{Frame, relay_error::Kind},
 };
-use reference::{Reference, normal_name};
 
 use super::{RelayStream, StreamError, ask};
 use crate::{

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use image_archive::{At, IoError};
-use reference::Digest;
+use image_name::Digest;
 
 use crate::store::Inner;
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use reference::TaggedName;
+use image_name::TaggedName;
 use serde::Deserialize;
 
 use super::names::{self, Names};

@@ -3,7 +3,7 @@
 //! `manifest.json` is the manifest or the multi-platform index itself, and every other file is named by its digest
 //! alone. The image has no name.
 
-use reference::Digest;
+use image_name::Digest;
 
 use super::archive::ArchiveFiles;
 use super::manifests::{Found, follow};

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use reference::TaggedName;
+use image_name::TaggedName;
 use tar::EntryType;
 
 use super::{Candidate, LoadError, Loaded, describe, stage_error, stage_json};
@@ -66,7 +66,7 @@ pub fn build(
             config: describe(OCI_CONFIG, &config),
             layers: vec![describe(OCI_LAYER, &layer)],
         };
-        let index = release.map(|release| reference::Digest::of(format!("{name} {release}").as_bytes()));
+        let index = release.map(|release| image_name::Digest::of(format!("{name} {release}").as_bytes()));
         candidates.push(Candidate {
             names: BTreeSet::from([name]),
             manifest: stage_json(staging, &manifest)?,

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use reference::TaggedName;
+use image_name::TaggedName;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use reference::Digest;
+use image_name::Digest;
 
 use super::{Candidate, LoadError, Source, check_config, parse_document, platform_name};
 use crate::blob::{MAX_DOCUMENT_BYTES, Staged};
@@ -32,7 +32,7 @@ pub struct Chosen {
     /// The layers; their number and order match the diff ids of the configuration.
     pub layers: Vec<Descriptor>,
     pub picked_from: Option<Digest>,
-    pub platform: reference::Platform,
+    pub platform: image_name::Platform,
     /// The indexes that lead to the manifest.
     lists: Vec<Staged>,
 }
@@ -84,7 +84,7 @@ pub(super) fn pick(
         }
         images.sort_by_key(|entry| preference(entry.platform.as_ref(), platforms));
     }
-    let most = if platforms == Platforms::Host { 1 } else { reference::Platform::MAX_PER_IMAGE };
+    let most = if platforms == Platforms::Host { 1 } else { image_name::Platform::MAX_PER_IMAGE };
     let (mut found, mut skipped) = (BTreeMap::new(), LoadError::Empty);
     for entry in images.into_iter().take(MAX_TRIED_ENTRIES * most) {
         let is_known =
@@ -181,7 +181,7 @@ fn image(
     (manifest, media_type): (Staged, String),
     config: &Descriptor,
     layers: Vec<Descriptor>,
-    (listed, platforms): (Option<reference::Platform>, Platforms),
+    (listed, platforms): (Option<image_name::Platform>, Platforms),
 ) -> Result<Chosen, LoadError> {
     if !config.is_config() {
         let media_type = config.media_type.clone();

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 
 use super::LoadError;
-use reference::{ReferenceError, TaggedName};
+use image_name::{ReferenceError, TaggedName};
 
 /// An image of an archive with all its names there.
 #[derive(Clone, Debug)]
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn completes_the_names_of_containerd_with_the_oci_tag() {
-        let digest = format!("docker.io/library/busybox@{}", reference::Digest::of(b""));
+        let digest = format!("docker.io/library/busybox@{}", image_name::Digest::of(b""));
         for (containerd, oci, expected) in [
             ("docker.io/library/busybox:1.36", "1.36", "busybox:1.36"),
             ("docker.io/library/busybox", "1.36", "busybox:1.36"),

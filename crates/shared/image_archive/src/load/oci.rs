@@ -8,8 +8,8 @@ use super::{Candidate, LoadError, Source, parse_document, platform_name};
 use crate::blob::Staged;
 use crate::document::{Descriptor, DocumentKind, IndexDocument};
 use crate::platforms::Platforms;
-use reference::Digest;
-use reference::TaggedName;
+use image_name::Digest;
+use image_name::TaggedName;
 
 /// The full name, as written by containerd and Docker; the OCI name beside it may be only a tag.
 const FULL_NAME: &str = "io.containerd.image.name";

@@ -6,8 +6,8 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use image_name::Digest;
 use proptest::{prelude::*, test_runner::TestRunner};
-use reference::Digest;
 use registry::{Client, Error};
 
 use crate::{

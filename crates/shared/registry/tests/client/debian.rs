@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reference::Digest;
+use image_name::Digest;
 use registry::{Client, Config, Problem};
 use serde_json::{Value, json};
 

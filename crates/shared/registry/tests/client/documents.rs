@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use reference::Digest;
+use image_name::Digest;
 use registry::{Client, Config, Document, Error};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use reference::Digest;
+use image_name::Digest;
 use registry::{Client, Config, Timeouts};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::atomic::AtomicUsize, sync::atomic::Ordering};
 
-use reference::Digest;
+use image_name::Digest;
 use registry::{Client, Config, Timeouts};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -1,4 +1,4 @@
-//! The deploy of `wharf dev`, whose cluster the crate `host` runs.
+//! The deploy of `wharf dev`, whose cluster the crate `linux_commands` runs.
 
 use std::time::Duration;
 

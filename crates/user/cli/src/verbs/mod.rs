@@ -172,7 +172,7 @@ async fn list(global: &Global, kind: Kind, objects: SelectedObjects) -> Result<C
     get::run(&mut connect_for(global, objects.stale.consistency()).await?, global, kind, objects).await
 }
 
-/// Returns the error for the commands of the crate `host`, which get here only on other systems than Linux.
+/// Returns the error for the commands of the crate `linux_commands`, which get here only on other systems than Linux.
 fn needs_linux() -> Failure {
     Failure::new("this command works only on Linux, because it acts on a host of a cluster")
         .help("run it on that host; to use a cluster from this machine, see `wharf context add --help`")

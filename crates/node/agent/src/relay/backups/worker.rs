@@ -19,7 +19,7 @@ use proto::v1::{
     backup_job::{Folder, Work},
     backup_report::{Progress, Report, Skipped, Snapshot},
 };
-use repository::{Access, Deletion, Observer, Repository, Room, Storage};
+use restic::{Access, Deletion, Observer, Repository, Room, Storage};
 
 use crate::relay::volumes::file_list;
 
@@ -70,22 +70,20 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
     let open = || access.open(&key);
     match work.ok_or("the job has no work")? {
         Work::Unlock(may_create) => agent.report(Report::MasterKey(match access.unlock(&key) {
-            Err(repository::Error::Missing) if may_create => {
-                access.probe().and_then(|_| access.create(&key))?
-            }
+            Err(restic::Error::Missing) if may_create => access.probe().and_then(|_| access.create(&key))?,
             unlocked => unlocked?,
         }))?,
         Work::Probe(_) if is_read_only => drop(open()?),
         Work::Probe(_) => agent.report_deletion(open().and_then(|_| access.probe())?)?,
         Work::List(_) => open()?.snapshots()?.into_iter().try_for_each(|it| agent.report(snapshot(it)))?,
         Work::Save(v1::backup_job::Save { folders, parents, tags, begun_unix_ms }) => {
-            let folder = |it: Folder| repository::Folder {
+            let folder = |it: Folder| restic::Folder {
                 path: it.subject,
                 directory: it.directory.into(),
                 staging: it.staging.into(),
                 record: it.record.map(Into::into),
             };
-            let save = repository::Save {
+            let save = restic::Save {
                 folders: folders.into_iter().map(folder).collect(),
                 parents,
                 tags,
@@ -97,7 +95,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             let mut promised_bytes = 0;
             for folder in &all.folders {
                 match restore(open()?, folder, promised_bytes, agent.clone()) {
-                    Err(repository::Error::NoSpace(shortage)) => {
+                    Err(restic::Error::NoSpace(shortage)) => {
                         return Ok(agent.report(Report::NoSpace(with_advice(&shortage, folder)))?);
                     }
                     result => promised_bytes += result?,
@@ -132,7 +130,7 @@ fn restore(
     folder: &Folder,
     promised_bytes: u64,
     agent: Arc<Agent>,
-) -> Result<u64, repository::Error> {
+) -> Result<u64, restic::Error> {
     let Folder { backup, source, part, directory, replaced_directory, .. } = folder;
     let only = part.as_ref().map_or("", |part| &part.path);
     match replaced_directory {
@@ -156,8 +154,8 @@ fn with_advice(shortage: &volumes::Shortage, folder: &Folder) -> String {
     format!("{shortage}; free space there{alternatives}")
 }
 
-fn snapshot(stored: repository::Snapshot) -> Report {
-    let repository::Snapshot { id, time_unix_ms, paths, tags, bytes, .. } = stored;
+fn snapshot(stored: restic::Snapshot) -> Report {
+    let restic::Snapshot { id, time_unix_ms, paths, tags, bytes, .. } = stored;
     Report::Snapshot(Snapshot { id, at_unix_ms: time_unix_ms, paths, tags, bytes })
 }
 
@@ -204,7 +202,7 @@ impl Observer for Agent {
         thawed
     }
 
-    fn skipped(&self, path: &str, reason: &repository::Error) {
+    fn skipped(&self, path: &str, reason: &restic::Error) {
         let _ = self
             .report(Report::Skipped(Skipped { subject: path.to_owned(), failure: Some(reason.to_string()) }));
     }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use client::{Client, DEADLINE, Resolver, ask_over_tcp, bind, framed_query, zone};
-use names::{Sockets, Zone, serve};
+use dns_resolver::{Sockets, Zone, serve};
 use simple_dns::RCODE;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

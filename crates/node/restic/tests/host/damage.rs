@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use repository::Error;
+use restic::Error;
 
 use crate::site::{DAY, Site, settle};
 

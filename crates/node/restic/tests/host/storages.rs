@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Access, Deletion, Error, Storage};
+use restic::{Access, Deletion, Error, Storage};
 use rustix::fs::{XattrFlags, setxattr};
 use storage::{ACCESS_KEY, BUCKET, DOMAIN, Fault, Proxy, REGION, SECRET_KEY, Server};
 
@@ -228,7 +228,7 @@ fn keys_of_minio_that_cannot_delete_or_write_do_all_the_rest() {
     let reader = Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
     for user in [&site, &reader] {
         assert!(matches!(
-            user.open().prune(&[], DAY, repository::Room::Doubtful, quiet()),
+            user.open().prune(&[], DAY, restic::Room::Doubtful, quiet()),
             Ok(Deletion::Refused(_))
         ));
         assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
@@ -260,7 +260,7 @@ fn pruning_of_a_full_garage_can_stop_at_any_request() {
         let mut faults = vec![full; proxy.requests() + requests];
         faults.extend([Fault::Status(300); 1000]);
         proxy.inject(&faults);
-        let error = repository.prune(&old, DAY, repository::Room::Doubtful, quiet()).unwrap_err();
+        let error = repository.prune(&old, DAY, restic::Room::Doubtful, quiet()).unwrap_err();
         proxy.inject(&[]);
         site.assert_restores(&id);
         if error.to_string().contains("QuotaExceeded") {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Access, Deletion, Error, Folder, Observer, Repository, Save, Snapshot, Storage};
+use restic::{Access, Deletion, Error, Folder, Observer, Repository, Save, Snapshot, Storage};
 use tempfile::TempDir;
 
 use crate::snapshot::assert_equal;
@@ -157,7 +157,7 @@ impl Site {
             .prune(
                 &Vec::from_iter(forget.iter().map(|id| id.to_string())),
                 keep,
-                repository::Room::Doubtful,
+                restic::Room::Doubtful,
                 quiet(),
             )
             .map(|deletion| assert_eq!(deletion, Deletion::Allowed))

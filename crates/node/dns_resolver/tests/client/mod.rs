@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use dns_resolver::{Server, ServiceRecords, Sockets, Zone, serve};
 use model::{Name, ServiceKey};
-use names::{Server, ServiceRecords, Sockets, Zone, serve};
 use simple_dns::{CLASS, Packet, PacketFlag, Question, RCODE, TYPE, rdata::RData};
 use tempfile::NamedTempFile;
 use tokio::{

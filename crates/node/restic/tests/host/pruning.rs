@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use repository::{Deletion, Error};
+use restic::{Deletion, Error};
 
 use crate::site::{DAY, Event, Site, hook, quiet};
 
@@ -115,7 +115,7 @@ fn a_folder_that_is_mounted_read_only_is_not_pruned() {
     let id = site.save();
     site.shell("mount -o remount,ro $REPO");
     assert!(matches!(
-        site.open().prune(&[id], DAY, repository::Room::Doubtful, quiet()),
+        site.open().prune(&[id], DAY, restic::Room::Doubtful, quiet()),
         Ok(Deletion::Refused(_))
     ));
 }

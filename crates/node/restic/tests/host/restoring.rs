@@ -1,4 +1,4 @@
-use repository::Error;
+use restic::Error;
 use volumes::{Owner, Stage, VolumeStore};
 
 use crate::site::{PATH, Site, quiet};

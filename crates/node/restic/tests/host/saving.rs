@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use repository::{Error, Folder, Observer};
+use restic::{Error, Folder, Observer};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
@@ -141,7 +141,7 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         site.open().save(&order, killer.clone()).unwrap();
         return site
             .open()
-            .prune(&order.parents, Duration::ZERO, repository::Room::Doubtful, killer)
+            .prune(&order.parents, Duration::ZERO, restic::Room::Doubtful, killer)
             .map(drop)
             .unwrap();
     }
