@@ -1,4 +1,4 @@
-// The three hosts that tests/several_hosts/dashboard.rs has started, and the scenes that scripts set up on them.
+// The three hosts that tests/suites/several_hosts/dashboard.rs has started, and the scenes that scripts set up on them.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

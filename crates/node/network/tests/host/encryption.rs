@@ -1,6 +1,6 @@
 //! The encrypted overlay between hosts, which are sandboxes of an outer network.
 //!
-//! These tests need WireGuard, which the kernels of containers and CI machines often lack. `tests/virtual_machine` runs
+//! These tests need WireGuard, which the kernels of containers and CI machines often lack. `tests/suites/virtual_machine` runs
 //! them on a kernel of Debian.
 
 use std::{
@@ -126,7 +126,7 @@ fn still_answers(stream: &mut TcpStream) {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn packets_are_readable_only_between_hosts_that_do_not_both_encrypt() {
     with_test_host(|test_host| {
         let lan = test_host.open();
@@ -151,7 +151,7 @@ fn packets_are_readable_only_between_hosts_that_do_not_both_encrypt() {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn connections_survive_the_start_of_encryption_and_new_keys() {
     with_test_host(|test_host| {
         let lan = test_host.open();
@@ -183,7 +183,7 @@ fn connections_survive_the_start_of_encryption_and_new_keys() {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn unencrypted_packets_of_hosts_with_a_key_are_dropped() {
     with_test_host(|test_host| {
         let lan = test_host.open();
@@ -198,7 +198,7 @@ fn unencrypted_packets_of_hosts_with_a_key_are_dropped() {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn full_packets_pass_and_a_restart_takes_the_tunnel_over() {
     with_test_host(|test_host| {
         let lan = test_host.open();
@@ -228,7 +228,7 @@ fn full_packets_pass_and_a_restart_takes_the_tunnel_over() {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn a_lost_host_does_not_delay_the_others() {
     with_test_host(|test_host| {
         let lan = test_host.open();
@@ -251,7 +251,7 @@ fn a_lost_host_does_not_delay_the_others() {
 }
 
 #[test]
-#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+#[ignore = "needs WireGuard; tests/suites/virtual_machine runs it"]
 fn a_replica_sees_the_client_of_another_host_with_every_pair_of_tunnels() {
     with_test_host(|test_host| {
         let lan = test_host.open();

@@ -1,4 +1,4 @@
-//! Both forms of the dashboard over HTTP. `tests/several_hosts/dashboard_access.rs` signs in with a real cluster.
+//! Both forms of the dashboard over HTTP. `tests/suites/several_hosts/dashboard_access.rs` signs in with a real cluster.
 
 mod loopback;
 mod published;

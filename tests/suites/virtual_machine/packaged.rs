@@ -96,7 +96,7 @@ fn runbooks_work_on_a_packaged_host_and_purging_leaves_nothing() {
     let hosts = Packaged::start(1);
     let host = hosts.machine(1);
     hosts.form_cluster();
-    apply(host, "hello", include_str!("../../manifests/hello.yaml"));
+    apply(host, "hello", include_str!("../../../manifests/hello.yaml"));
     let before = containers(host);
     // The client sends requests continuously, and records failures.
     const CLIENT: &str = "while :; do curl -sf -m 5 http://10.0.0.1:8080/ || date; sleep 1; done";
@@ -134,7 +134,7 @@ fn runbooks_work_on_a_packaged_host_and_purging_leaves_nothing() {
     let installed = host.run_within(COMMAND, install);
     assert!(installed.code == 0 && installed.output.contains("wharf cluster init"), "{}", installed.output);
     hosts.form_cluster();
-    apply(host, "hello", include_str!("../../manifests/hello.yaml"));
+    apply(host, "hello", include_str!("../../../manifests/hello.yaml"));
     let before = containers(host);
     let upgraded = host.run_within(COMMAND, "/root/archive/install");
     assert_eq!(upgraded.code, 0, "{}", upgraded.output);
@@ -172,7 +172,7 @@ fn application_stays_available_while_each_host_is_maintained() {
         let kib = used.split_whitespace().find_map(|word| word.parse::<u64>().ok()).expect("a number");
         assert!(kib < most_mib << 10, "{daemon}: {used}");
     }
-    let manifest = include_str!("../../manifests/hello.yaml").replace("replicas: 3", "replicas: 6");
+    let manifest = include_str!("../../../manifests/hello.yaml").replace("replicas: 3", "replicas: 6");
     apply(hosts.machine(1), "hello", &manifest);
     let all = || [1, 2, 3].map(|number| containers(hosts.machine(number)));
     for (number, client) in [(2, 1), (3, 1), (1, 2)] {

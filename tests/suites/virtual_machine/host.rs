@@ -38,7 +38,7 @@ impl Host {
     }
 
     pub fn boot_with(builder: Builder) -> Host {
-        let hello = include_str!("../../manifests/hello.yaml");
+        let hello = include_str!("../../../manifests/hello.yaml");
         let builder = builder.disk_mib(1024).file("/root/hello.yaml", hello);
         let machine = builder.file("/root/box.tar", busybox_archive()).start();
         let before = everything(&machine);

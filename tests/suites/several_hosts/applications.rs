@@ -1,5 +1,5 @@
 //! A real application on three hosts: PostgreSQL, Redis, nginx, gunicorn, a worker and Java, from Debian's packages.
-//! `tests/virtual_machine/application.rs` reboots its hosts.
+//! `tests/suites/virtual_machine/application.rs` reboots its hosts.
 
 use std::{
     net::SocketAddr,

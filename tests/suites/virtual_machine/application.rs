@@ -1,5 +1,5 @@
 //! The test application on three hosts that reboot under load: each in turn, and then all after a power failure.
-//! `tests/several_hosts/applications.rs` causes the other disturbances.
+//! `tests/suites/several_hosts/applications.rs` causes the other disturbances.
 
 use std::{
     net::SocketAddr,

@@ -16,7 +16,7 @@ use tests::{ProcessCluster, busybox::busybox_archive, cli::Cli, cluster::Command
 
 use crate::one_machine::images::run;
 
-const MANUAL: &str = include_str!("../../deploy/reference/security.md");
+const MANUAL: &str = include_str!("../../../deploy/reference/security.md");
 /// An arbitrary link-local address, on a link of the private host that leads nowhere.
 const MOCK: &str = "169.254.77.78";
 const DENIED: &str = "you may not";

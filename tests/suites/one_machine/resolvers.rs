@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, process::Command};
 
 use tests::{Cluster, cluster::output_of, name_server, run_inside};
 
-const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/one_machine/resolvers");
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/suites/one_machine/resolvers");
 
 /// Builds the clients in the current folder. Without cgo, Go uses its own resolver.
 const BUILD: &str = r#"

@@ -1,4 +1,4 @@
-//! The tests of the whole program and of the repository. README.md describes them.
+//! The tests of the whole program and of the repository. ../README.md describes them.
 
 mod architecture;
 mod one_machine;

@@ -97,7 +97,7 @@ const CONDITIONAL_METRICS: [&str; 10] = [
 fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
     // The fourth host has no server, so its metrics are requested through another one.
     let hosts = Hosts::start(4);
-    let applied = hosts.cluster.apply("hello", include_str!("../../manifests/hello.yaml"));
+    let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     let job = "apiVersion: wharf/v1\nkind: Job\nmetadata: {name: report}\n\
                spec: {image: 'wharf.local/hello:1', command: [/wharf, --version], schedule: '@yearly'}\n";
@@ -166,7 +166,7 @@ fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
 #[test]
 fn metrics_are_well_formed_and_require_a_token() {
     let hosts = Hosts::start(2);
-    let applied = hosts.cluster.apply("hello", include_str!("../../manifests/hello.yaml"));
+    let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     let (token, certificate) = (
         hosts.cluster.ok(&["token", "create", "metrics", "--role", "viewer"]),

@@ -60,7 +60,7 @@ use tests::{Hosts, wait_for};
 
 /// Starts three replicas, one on each of three hosts.
 fn hello(hosts: &Hosts) -> Vec<i32> {
-    let applied = hosts.cluster.apply("hello", include_str!("../../manifests/hello.yaml"));
+    let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     pids(hosts)
 }

@@ -16,7 +16,7 @@ use tests::{
     program,
 };
 
-const PAGE: &str = include_str!("../../deploy/guides/compose.md");
+const PAGE: &str = include_str!("../../../deploy/guides/compose.md");
 
 const DOCKERFILE: &str = r#"FROM scratch
 COPY busybox /bin/busybox
