@@ -19,7 +19,9 @@ use crate::{
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.
 pub(crate) fn replace(draft: &mut Draft<'_>, ids: &mut IdSource) {
     let awaits_decision = draft.awaits_decision();
-    if !awaits_decision {
+    if awaits_decision {
+        stop_never_started(draft);
+    } else {
         stop_outdated(draft);
     }
     scale::stop_failed(draft);
@@ -66,6 +68,16 @@ fn stop_outdated(draft: &mut Draft<'_>) {
         record_progress(draft);
     }
     stop_silent(draft, available);
+}
+
+/// Stops the replicas that an earlier rollout has only prepared. Nothing starts them, and they would keep their slots
+/// from being filled.
+fn stop_never_started(draft: &mut Draft<'_>) {
+    for old in all_outdated(draft) {
+        if old.desired == Desired::Prepared && old.revision != draft.target {
+            draft.stop(&old, StopReason::Replaced { by: draft.target });
+        }
+    }
 }
 
 /// Stops outdated replicas on nodes that have been silent for long, if enough other replicas are available.
