@@ -72,19 +72,23 @@ fn is_lasting(service: &Service) -> bool {
         && service.spec.mode.as_job().is_none_or(|job| job.trigger != Trigger::Attach)
 }
 
-/// Lists services that wait for a failed dependency as affected by its problem.
+/// Lists services that wait for a failed dependency as affected by its problem, in place of a failure of their own.
 fn fold_dependents(view: &View, mut failed: BTreeMap<&ServiceKey, Problem>) -> Vec<Problem> {
-    let failed_dependency = |key: &ServiceKey| {
-        view.waiting_on(key).iter().find_map(|waiting| {
+    let awaited = |key: &ServiceKey| {
+        let dependencies = view.waiting_on(key).iter().filter_map(|waiting| {
             let WaitingOn::Dependency { service: name } = waiting else { return None };
             Some(ServiceKey { namespace: key.namespace.clone(), name: name.clone() })
-                .filter(|it| failed.contains_key(it))
-        })
+        });
+        dependencies.max_by_key(|dependency| failed.contains_key(dependency))
     };
     // Dependencies have no cycles. The limit keeps a damaged state from blocking the server.
-    let cause =
-        |key| std::iter::successors(failed_dependency(key), failed_dependency).take(failed.len()).last();
-    let dependents: Vec<_> = failed.keys().filter_map(|key| Some((*key, cause(key)?))).collect();
+    let longest_chain = view.state.services().count();
+    let cause = |key| {
+        let chain = std::iter::successors(awaited(key), awaited).take(longest_chain);
+        chain.filter(|dependency| failed.contains_key(dependency)).last()
+    };
+    let lasting = view.state.services().filter(|service| is_lasting(service));
+    let dependents: Vec<_> = lasting.filter_map(|service| Some((&service.key, cause(&service.key)?))).collect();
     for (dependent, cause) in dependents {
         if let Some(problem) = failed.get_mut(&cause) {
             problem.affected.push(dependent.clone());
