@@ -129,6 +129,8 @@ impl World {
         self.losses = NodeLosses::default();
         self.attempts.note_restore();
         self.values.forget_acknowledged();
+        // The backup may be older than a volume. Its service then waits for a user, which convergence checks.
+        self.forget_interruptions();
         // Replicas of the backup may have been stopped since, which is no fault of the restored cluster.
         self.plan.gentle = false;
     }

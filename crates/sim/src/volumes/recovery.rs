@@ -15,6 +15,10 @@ impl World {
         self.volumes.interrupted.insert(volume.clone(), self.cx.now);
     }
 
+    pub(crate) fn forget_interruptions(&mut self) {
+        self.volumes.interrupted.clear();
+    }
+
     /// Returns a volume that still waits for its replica after the failure of a transfer.
     pub(crate) fn interrupted_volume(&self) -> Option<String> {
         self.volumes.interrupted.keys().next().map(|volume| format!("{volume} waits for its replica"))
