@@ -28,7 +28,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster has no leader"
-          description: "Containers continue to run, and nothing can be changed. Start the servers that are missing; if they are lost, see deploy/reference/recover.md."
+          description: "Containers continue to run, and nothing can be changed. Start the servers that are missing; if they are lost, see deploy/guides/recover-from-a-loss.md."
 
       - alert: WharfQuorumAtRisk
         expr: sum(wharf_server_has_vote) - 1 < floor(max(wharf_raft_voters) / 2) + 1 and max(wharf_raft_voters) > 2

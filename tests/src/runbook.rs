@@ -4,6 +4,9 @@ use std::{fs, path::Path, process::Command};
 
 use crate::ProcessCluster;
 
+/// The page about recovery. Like all runbooks, it is named relative to `deploy/reference`.
+pub const RECOVERY: &str = "../guides/recover-from-a-loss.md";
+
 /// Returns the commands of a runbook between this heading and the next one. Commands are indented by four columns.
 pub fn commands(runbook: &str, heading: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/reference").join(runbook);

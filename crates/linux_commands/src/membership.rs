@@ -1,7 +1,7 @@
 //! The addresses of a server and of its cluster: the file `host.json` in its data folder.
 //!
 //! `wharf cluster init` and `wharf join` write the file. Administrators may edit `listen`, `advertise` and `contacts`,
-//! and restart the server (`deploy/reference/recover.md`).
+//! and restart the server (`deploy/reference/hosts.md`).
 
 use std::{
     collections::BTreeMap,

@@ -32,12 +32,12 @@ fn cluster_is_restored_from_a_backup_without_restarting_containers() {
     let mut cluster = ProcessCluster::of(3, 1);
     cluster.ok(&["apply", "--wait", "-f", &manifest(&cluster, 2)]);
     let before = cluster.pids("web");
-    follow(&mut cluster, "server1", &commands("restore.md", "Make backups"));
+    follow(&mut cluster, "server1", &commands("backups.md", "Back up only the state"));
     for server in ["server1", "server2", "server3"] {
         cluster.kill(server);
         fs::remove_dir_all(cluster.data(server)).expect("the disk is lost");
     }
-    let said = follow(&mut cluster, "server1", &commands("restore.md", "Restore a cluster"));
+    let said = follow(&mut cluster, "server1", &commands(runbook::RECOVERY, "All servers"));
     for words in ["must never be started again: server1, server2, server3", "web", "wharf_join_server_"] {
         assert!(said.contains(words), "{words:?} is not in {said}");
     }
@@ -53,7 +53,7 @@ fn last_remaining_server_recovers_without_restarting_containers() {
         cluster.kill(server);
         fs::remove_dir_all(cluster.data(server)).expect("the disk is lost");
     }
-    let said = follow(&mut cluster, "server2", &commands("recover.md", "One remaining server"));
+    let said = follow(&mut cluster, "server2", &commands(runbook::RECOVERY, "Most servers"));
     for words in ["must never be started again: server1, server3", "web", "wharf_join_server_"] {
         assert!(said.contains(words), "{words:?} is not in {said}");
     }

@@ -105,10 +105,10 @@ fn runbooks_work_on_a_packaged_host_and_purging_leaves_nothing() {
     let upgraded = host.run_within(COMMAND, "apt-get install -y --reinstall /root/wharf.deb");
     assert_eq!(upgraded.code, 0, "{}", upgraded.output);
     assert_eq!(containers(host), before, "after the upgrade");
-    follow(host, "restore.md", "Make backups");
-    follow(host, "recover.md", "One remaining server");
+    follow(host, "backups.md", "Back up only the state");
+    follow(host, runbook::RECOVERY, "Most servers");
     host.ok("systemctl stop wharf-server && mv /var/lib/wharf/server /root/lost");
-    follow(host, "restore.md", "Restore a cluster");
+    follow(host, runbook::RECOVERY, "All servers");
     wait_for("the node to be ready", SOON, || {
         let nodes = host.run("wharf get nodes").output;
         if nodes.contains(" ready ") { Ok(()) } else { Err(nodes) }

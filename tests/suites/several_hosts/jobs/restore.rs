@@ -17,10 +17,10 @@ fn restored_cluster_repeats_no_run() {
     jobs.submit(&jobs.manifest("scheduled", record, "  schedule: '* * * * * *'\n"));
     jobs.wait_for_rows("running", 1);
     jobs.wait_for_run("unplaced", 1, "active");
-    let follow = |cluster: &mut ProcessCluster, heading| {
-        runbook::follow(cluster, "server1", &runbook::commands("restore.md", heading), &[], &["server1"]);
+    let follow = |cluster: &mut ProcessCluster, page, heading| {
+        runbook::follow(cluster, "server1", &runbook::commands(page, heading), &[], &["server1"]);
     };
-    follow(&mut cluster, "Make backups");
+    follow(&mut cluster, "backups.md", "Back up only the state");
 
     jobs.open("running");
     cluster.ok(&["node", "label", "agent1", "disk=ssd"]);
@@ -29,7 +29,7 @@ fn restored_cluster_repeats_no_run() {
     jobs.wait_for_rows("scheduled", jobs.rows("scheduled").len() + 2);
     cluster.kill("server1");
     std::fs::remove_dir_all(cluster.data("server1")).expect("the disk is lost");
-    follow(&mut cluster, "Restore a cluster");
+    follow(&mut cluster, runbook::RECOVERY, "All servers");
     cluster.wait_for_nodes(1);
     cluster.ok(&["node", "label", "agent1", "disk=ssd"]);
 
