@@ -103,7 +103,7 @@ fn check_requirements(facts: &mut Facts) {
     let checks = [
         (
             services::has_systemd(),
-            "it has no systemd; install wharf by hand: deploy/reference/operation.md".to_owned(),
+            "it has no systemd; install wharf by hand: deploy/reference/install.md".to_owned(),
         ),
         (
             !facts.addresses.is_empty(),
