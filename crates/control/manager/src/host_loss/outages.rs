@@ -1,4 +1,6 @@
 //! The services that stop answering when a node is lost, and for how long.
+//!
+//! A service fails with its required dependencies. One with `replication` survives if most of its members stay ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 

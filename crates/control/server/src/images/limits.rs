@@ -1,5 +1,5 @@
 //! The limit `imageStorage` during an upload. The manager checks it exactly when an image gets its name; these checks
-//! refuse earlier, and bound the uploads that never get one.
+//! refuse earlier, and bound the uploads that never get one. Those count separately, and the oldest are removed first.
 
 use std::collections::BTreeMap;
 

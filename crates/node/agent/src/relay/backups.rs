@@ -2,6 +2,8 @@
 //!
 //! This file prepares and uses the directories of a job. A child process moves them to and from the destination, so that
 //! its memory is freed afterwards, and a hanging storage cannot block the agent: see `supervise` and `worker`.
+//!
+//! The credentials of the destination and the key of the data arrive with each job. The node stores neither.
 
 mod supervise;
 pub(crate) mod worker;
