@@ -19,6 +19,8 @@ struct Section {
 
 #[derive(Clone, Copy)]
 enum Treatment {
+    /// The key works as in Compose, or the manual explains it outside of its tables.
+    Supported,
     /// The meaning in wharf. The code of that meaning reports values for which it differs.
     Translated(&'static str),
     /// The consequence, which a warning states.
@@ -57,7 +59,9 @@ fn visit(field: Field<'_>, path: &str) {
     for entry in field.entries() {
         let key = entry.key;
         match rows_at(path).find(|(known, _)| *known == key).map(|(_, treatment)| treatment) {
-            Some(Treatment::Translated(_)) => visit(entry, format!("{path}.{key}").trim_start_matches('.')),
+            Some(Treatment::Supported | Treatment::Translated(_)) => {
+                visit(entry, format!("{path}.{key}").trim_start_matches('.'))
+            }
             Some(_) if entry.is_blank() => {}
             Some(Treatment::Ignored(consequence)) => {
                 entry.warn_at_key(format!("`{key}` is ignored: {consequence}"), "")
@@ -87,22 +91,33 @@ fn visit(field: Field<'_>, path: &str) {
 }
 
 /// Returns the tables of all keys in Markdown, for `deploy/reference/compose-keys.md`.
+///
+/// Ignored and refused keys are only named, because their warnings and errors state the reasons.
 pub fn keys_manual() -> String {
-    let mut text = String::new();
+    let mut names = "\n| place | supported | ignored | refused |\n|---|---|---|---|\n".to_owned();
+    let mut details = String::new();
     for section in table::SECTIONS {
-        let _ = write!(text, "\n### {}\n\n| key | in wharf |\n|---|---|\n", section.title);
+        let (mut supported, mut ignored, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = String::new();
         for (keys, treatment) in section.rows {
-            let (kind, about) = match treatment {
-                Treatment::Translated(about) => ("", about),
-                Treatment::Ignored(about) => ("**Ignored:** ", about),
-                Treatment::Refused(about) => ("**Refused:** ", about),
-            };
-            let _ = writeln!(text, "| `{}` | {kind}{about} |", keys.replace(' ', "`, `"));
+            let keys = format!("`{}`", keys.replace(' ', "`, `"));
+            match treatment {
+                Treatment::Supported => supported.push(keys),
+                Treatment::Translated(about) => {
+                    let _ = writeln!(rows, "| {keys} | {about} |");
+                }
+                Treatment::Ignored(_) => ignored.push(keys),
+                Treatment::Refused(_) => refused.push(keys),
+            }
+        }
+        let title = section.title;
+        let cells = [supported.join(", "), ignored.join(", "), refused.join(", ")];
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            let _ = writeln!(names, "| {title} | {} |", cells.join(" | "));
+        }
+        if !rows.is_empty() {
+            let _ = write!(details, "\n### {title}\n\n| key | in wharf |\n|---|---|\n{rows}");
         }
     }
-    text.push_str("\n### Keys that have the treatment of their parent\n\n| parent | keys |\n|---|---|\n");
-    for (parent, keys) in table::NESTED {
-        let _ = writeln!(text, "| `{parent}` | `{}` |", keys.replace(' ', "`, `"));
-    }
-    text
+    format!("{names}{details}")
 }
