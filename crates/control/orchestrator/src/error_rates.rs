@@ -1,5 +1,8 @@
 //! Rollouts whose replicas are ready, but answer with errors. [`store::ResponseCounts`] compares the revisions by
 //! the requests of visitors, and `trial` by its own.
+//!
+//! Only the leader's memory holds the counts. At a share of 100%, a new leader therefore has no rate of the old
+//! revision. It fails the new one if most responses are errors, and waits for a promotion if at least 5% are.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Forward authentication: asks another service whether a request may pass. Without an answer, it may not.
+//!
+//! Replicas trust the headers that a route takes from the answer. So the proxy removes them from the requests to all
+//! routes of the service, except that unguarded routes keep `Authorization` and `Cookie`.
 
 use std::{future::poll_fn, rc::Rc, sync::Arc};
 

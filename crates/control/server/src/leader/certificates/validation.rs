@@ -1,4 +1,6 @@
 //! Offers the challenge of an order, at the proxies or in DNS, and withdraws it.
+//!
+//! The kinds are tried in the order DNS-01, HTTP-01 and TLS-ALPN-01. Only the first can validate a wildcard.
 
 use std::time::Duration;
 
