@@ -41,8 +41,10 @@ impl FeatureLevel {
         "shared volumes, `aliases`, options of containers and ports, access to the host, folders in configs",
         "the role ci, grants, limits and previews of namespaces, logins of CI jobs, images for several platforms",
         "notifications and their receivers",
-        "pinned host paths, `imageVolumes`, files from images and into volumes, scripts, `networks`, default resources",
-        "containers, health checks and project files that behave as under Docker, lineages of backups, repairs",
+        "pinned host paths, `imageVolumes`, files from images and into volumes, scripts, `networks`, default resources, \
+         off-site backups, hosts behind NAT, forward authentication, DNS challenges, records of releases",
+        "containers, health checks and project files that behave as under Docker, lineages of backups, repairs, members \
+         and their failover, DNS records of routes, SSH access",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
