@@ -35,7 +35,7 @@ pub(crate) fn events(replica: &Replica, before: &Observed, seen: &Observed, at: 
         let words = container.limits.to_report_since(&known).descriptions();
         words.into_iter().map(move |words| format!("{prefix}: {words}"))
     };
-    seen.containers.iter().flat_map(reached).map(|change| event(replica, at, change)).collect()
+    seen.containers.iter().flat_map(reached).map(|text| warning(replica, at, text)).collect()
 }
 
 /// Whether a container has survived the OOM kill of a further process.
@@ -44,11 +44,11 @@ pub(crate) fn has_new_oom_kill(before: &Observed, seen: &Observed) -> bool {
     seen.containers.iter().any(|container| container.limits.memory > known(container))
 }
 
-/// An event about a replica, with a text for people.
-pub(crate) fn event(replica: &Replica, at: Timestamp, change: String) -> Event {
+/// Returns the event of a warning about a replica.
+pub(crate) fn warning(replica: &Replica, at: Timestamp, text: String) -> Event {
     Event {
         at,
         service: Some(replica.service.clone()),
-        kind: EventKind::Applied { change, slot: Some(replica.slot) },
+        kind: EventKind::ReplicaWarning { slot: replica.slot, text },
     }
 }

@@ -4,7 +4,7 @@
 use model::{Bytes, ContainerFiles, ContainerObserved, Event, ExitCause, Observed, Replica, Timestamp};
 use store::State;
 
-use crate::container_limits::{event, same_container};
+use crate::container_limits::{same_container, warning};
 
 /// The smallest loss that is reported. Most programs leave less: files with process ids, sockets, short logs.
 const MIN_REPORTED: Bytes = Bytes(1 << 20);
@@ -38,5 +38,5 @@ pub(crate) fn events(
             )
         })
     };
-    seen.containers.iter().filter_map(lost).map(|change| event(replica, at, change)).collect()
+    seen.containers.iter().filter_map(lost).map(|text| warning(replica, at, text)).collect()
 }

@@ -40,17 +40,20 @@ impl Event {
             {
                 FeatureLevel::EPHEMERAL_STORAGE
             }
-            EventKind::Problem { .. } | EventKind::Repaired { .. } => FeatureLevel::REPAIRS,
+            EventKind::Problem { .. } | EventKind::Repaired { .. } | EventKind::ReplicaWarning { .. } => {
+                FeatureLevel::REPAIRS
+            }
             _ => FeatureLevel::FIRST,
         }
     }
 
-    /// Returns the event with a kind that clients of all versions can show.
-    pub fn for_older_clients(&self) -> Event {
+    /// Returns the event with a kind that clients and servers of all versions know.
+    pub fn with_older_kind(&self) -> Event {
         let kind = match (&self.kind, &self.service) {
-            (EventKind::Problem { .. } | EventKind::Repaired { .. }, Some(_)) => {
-                EventKind::Applied { change: self.kind.to_string(), slot: self.kind.slot() }
-            }
+            (
+                EventKind::Problem { .. } | EventKind::Repaired { .. } | EventKind::ReplicaWarning { .. },
+                Some(_),
+            ) => EventKind::Applied { change: self.kind.to_string(), slot: self.kind.slot() },
             (EventKind::Problem { .. }, None) => EventKind::SettingsChanged { change: self.kind.to_string() },
             (known, _) => known.clone(),
         };
@@ -68,8 +71,7 @@ impl Event {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// A change by a user ("created", "scaled from 2 to 3"), a resource limit that a container has reached, data
-    /// that it has lost, or the start, end or omission of a run.
+    /// A change by a user ("created", "scaled from 2 to 3"), or the start, end or omission of a run.
     Applied {
         change: String,
         /// The slot that the event is about, if there is one.
@@ -113,6 +115,12 @@ pub enum EventKind {
         replica: ReplicaId,
         slot: Slot,
         reason: String,
+    },
+    /// A container has reached a resource limit or lost data, or a hook has failed.
+    ReplicaWarning {
+        slot: Slot,
+        /// It names the slot.
+        text: String,
     },
     ContainerExited {
         replica: ReplicaId,
@@ -175,6 +183,7 @@ impl EventKind {
             | EventKind::ReplicaUnplaceable { .. }
             | EventKind::ReplicaStopping { .. }
             | EventKind::ReplicaFailed { .. }
+            | EventKind::ReplicaWarning { .. }
             | EventKind::ContainerExited { .. } => false,
         }
     }
@@ -187,6 +196,7 @@ impl EventKind {
             | EventKind::ReplicaUnplaceable { slot, .. }
             | EventKind::ReplicaStopping { slot, .. }
             | EventKind::ReplicaFailed { slot, .. }
+            | EventKind::ReplicaWarning { slot, .. }
             | EventKind::Repaired { slot, .. }
             | EventKind::ContainerExited { slot, .. } => Some(*slot),
             _ => None,
@@ -197,6 +207,7 @@ impl EventKind {
     pub fn describe(&self, node_name: impl Fn(NodeId) -> String) -> String {
         match self {
             EventKind::Applied { change, .. } => change.clone(),
+            EventKind::ReplicaWarning { text, .. } => text.clone(),
             EventKind::Deleted => "deleted".to_owned(),
             EventKind::RolloutStarted { from: None, to } => format!("rollout to revision {to} started"),
             EventKind::RolloutStarted { from: Some(from), to } => {

@@ -75,6 +75,7 @@ table::oneofs! {
             title: same,
             detail: same,
         } => Problem(wire::Problem),
+        ReplicaWarning { slot: slot, text: same } => ReplicaWarning(wire::ReplicaWarning),
         Repaired { slot: slot, reason: same } => Repaired(wire::Repaired),
     }
 }

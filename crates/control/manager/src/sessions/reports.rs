@@ -87,7 +87,7 @@ impl<C: Codec> Manager<C> {
                 if let Some(failure) = &one.hooks.failure
                     && before.hooks.failure != one.hooks.failure
                 {
-                    events.push(container_limits::event(
+                    events.push(container_limits::warning(
                         replica,
                         now,
                         format!("slot {}: {failure}", replica.slot),
@@ -120,6 +120,9 @@ impl<C: Codec> Manager<C> {
             }
             self.observed.change().observe_at(one, self.clock.now());
             self.mark_dirty([service]);
+        }
+        if self.proposed_state().level() < model::FeatureLevel::REPAIRS {
+            events = events.iter().map(Event::with_older_kind).collect();
         }
         self.record_events(events);
     }

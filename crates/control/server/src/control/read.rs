@@ -331,7 +331,7 @@ fn events(view: &View, wanted: &Wanted, limit: usize) -> Vec<v1::Event> {
     };
     let selected = view.state.all_events().rev().filter(takes).filter_map(|event| match event_filter {
         Some(filter) => filter.includes(event.at, Some(&event.kind)).then(|| v1::Event::from(&**event)),
-        None => Some(v1::Event::from(&event.for_older_clients())),
+        None => Some(v1::Event::from(&event.with_older_kind())),
     });
     let mut newest = Vec::from_iter(selected.take(limit));
     newest.reverse();

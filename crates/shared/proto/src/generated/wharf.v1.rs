@@ -2323,7 +2323,7 @@ pub struct Event {
     pub service: ::core::option::Option<ServiceKey>,
     #[prost(
         oneof = "event::Kind",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub kind: ::core::option::Option<event::Kind>,
 }
@@ -2341,6 +2341,13 @@ pub mod event {
         pub title: ::prost::alloc::string::String,
         #[prost(string, tag = "4")]
         pub detail: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct ReplicaWarning {
+        #[prost(uint32, tag = "1")]
+        pub slot: u32,
+        #[prost(string, tag = "2")]
+        pub text: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Repaired {
@@ -2497,11 +2504,13 @@ pub mod event {
         NodeChanged(NodeChanged),
         #[prost(message, tag = "17")]
         SettingsChanged(SettingsChanged),
-        /// Clients get these two only if they send `StatusRequest.event_filter`. Others get their texts in an older kind.
+        /// Clients get these three only if they send `StatusRequest.event_filter`. Others get their texts in an older kind.
         #[prost(message, tag = "18")]
         Problem(Problem),
         #[prost(message, tag = "19")]
         Repaired(Repaired),
+        #[prost(message, tag = "20")]
+        ReplicaWarning(ReplicaWarning),
     }
 }
 /// The reasons why no node can run a replica. Fields without another comment count nodes.

@@ -459,6 +459,7 @@ fn replica_event() -> impl Strategy<Value = EventKind> {
             EventKind::Problem { id, severity: lasts.then_some(model::Severity::Warning), title, detail }
         }),
         (slot(), text()).prop_map(|(slot, reason)| EventKind::Repaired { slot, reason }),
+        (slot(), text()).prop_map(|(slot, text)| EventKind::ReplicaWarning { slot, text }),
     ]
 }
 

@@ -64,6 +64,7 @@ fn tone(event: &EventView) -> Tone {
             | RollbackCompleted { .. }
             | RolloutPaused { .. }
             | ReplicaUnplaceable { .. }
+            | ReplicaWarning { .. }
             | Repaired { .. }
             | Problem { severity: Some(Severity::Warning), .. },
         ) => Tone::Warning,
