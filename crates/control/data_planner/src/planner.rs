@@ -47,6 +47,24 @@ pub enum Work {
     Prune,
 }
 
+/// Each queue has its own limit of tasks on a node, so that restores and backups of the state do not wait for long ones.
+#[derive(PartialEq, Eq)]
+enum Queue {
+    Restores,
+    State,
+    Bulk,
+}
+
+impl Work {
+    fn queue(&self) -> Queue {
+        match self {
+            Work::Restore(_) => Queue::Restores,
+            Work::Save(backup) if backup.subjects.contains_key(&BackupSubject::State) => Queue::State,
+            Work::Save(_) | Work::Check | Work::Prune => Queue::Bulk,
+        }
+    }
+}
+
 impl Task {
     /// Returns the copy of a volume that the task reads.
     pub fn copy_of(&self, subject: &BackupSubject) -> Option<CopyId> {
@@ -97,7 +115,7 @@ impl Task {
             return BackupChange::Ended { subjects, began, wall, backup, failure };
         };
         let ids = restores.iter().map(|(subject, restore)| (subject.clone(), restore.id)).collect();
-        BackupChange::Restored { ids, node: self.node.clone().unwrap_or(NodeId(0)), wall, failure }
+        BackupChange::Restored { ids, node: self.node.clone().ok(), wall, failure }
     }
 }
 
@@ -223,7 +241,7 @@ impl Planner {
             .filter_map(|user| user.spec.backup.keep);
         let mut keep = stated.reduce(Retention::union).unwrap_or(Retention::USUAL);
         // Otherwise a series of `backup now` would remove the whole history.
-        if keep.counts()[1..] == [0; 4] {
+        if !keep.has_periods() {
             keep.daily = 7;
         }
         let subjects =
@@ -312,15 +330,9 @@ impl Planner {
         self.running.iter().any(|task| task.subjects.contains(subject))
     }
 
-    /// Restores and backups of the state do not wait for long backups.
     fn has_room(&self, node: NodeId, work: &Work) -> bool {
-        let class = |work: &Work| match work {
-            Work::Restore(_) => 0,
-            Work::Save(backup) if backup.subjects.contains_key(&BackupSubject::State) => 1,
-            Work::Save(_) | Work::Check | Work::Prune => 2,
-        };
-        self.running.iter().filter(|task| task.node == Ok(node) && class(&task.work) == class(work)).count()
-            < TASKS_PER_NODE
+        let competes = |task: &&Task| task.node == Ok(node) && task.work.queue() == work.queue();
+        self.running.iter().filter(competes).count() < TASKS_PER_NODE
     }
 }
 

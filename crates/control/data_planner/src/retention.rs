@@ -9,13 +9,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BackupSubject, Millis, StoredBackup};
+use model::{BackupSubject, Millis, Retention, StoredBackup};
 use store::State;
 
 use crate::schedule::{DAY, HOUR};
 
-/// The lengths of the periods of [`model::Retention::counts`], after `last`.
-const PERIODS_MS: [u64; 4] = [HOUR.0, DAY.0, 7 * DAY.0, 30 * DAY.0];
+/// One field of a [`Retention`].
+struct Rule {
+    /// Only the first backup of each period counts. `None`: all of them.
+    period_ms: Option<u64>,
+    count: fn(Retention) -> u32,
+}
+
+const RULES: [Rule; 5] = [
+    Rule { period_ms: None, count: |keep| keep.last },
+    Rule { period_ms: Some(HOUR.0), count: |keep| keep.hourly },
+    Rule { period_ms: Some(DAY.0), count: |keep| keep.daily },
+    Rule { period_ms: Some(7 * DAY.0), count: |keep| keep.weekly },
+    Rule { period_ms: Some(30 * DAY.0), count: |keep| keep.monthly },
+];
 
 const PREVIEWS_KEPT_FOR: Millis = Millis(7 * DAY.0);
 
@@ -57,23 +69,23 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
 
 fn kept_of<'a>(history: &[&'a StoredBackup]) -> Vec<&'a StoredBackup> {
     let Some(newest) = history.last() else { return Vec::new() };
-    let firsts = PERIODS_MS.map(|length| {
-        let mut seen = BTreeSet::new();
-        history.iter().copied().filter(|backup| seen.insert(backup.at.0 / length)).collect()
-    });
     let mut kept = vec![*newest];
-    for (rule, candidates) in [history.to_vec()].into_iter().chain(firsts).enumerate() {
-        let ranked = (0..).zip(candidates.into_iter().rev());
-        kept.extend(
-            ranked.filter(|(rank, it)| *rank < it.keep.union(newest.keep).counts()[rule]).map(|(_, it)| it),
-        );
+    for Rule { period_ms, count } in RULES {
+        let mut periods = BTreeSet::new();
+        let mut candidates = history.to_vec();
+        candidates.retain(|backup| period_ms.is_none_or(|length| periods.insert(backup.at.0 / length)));
+        for (rank, backup) in (0..).zip(candidates.into_iter().rev()) {
+            if rank < count(backup.keep.union(newest.keep)) {
+                kept.push(backup);
+            }
+        }
     }
     kept
 }
 
 #[cfg(test)]
 mod tests {
-    use model::{Digest, Retention, Timestamp};
+    use model::{Digest, Timestamp};
     use proptest::{collection::vec, prelude::*};
 
     use super::*;

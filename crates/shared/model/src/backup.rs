@@ -81,6 +81,12 @@ impl Retention {
         [self.last, self.hourly, self.daily, self.weekly, self.monthly]
     }
 
+    /// Whether it keeps any backups besides the newest ones.
+    pub fn has_periods(self) -> bool {
+        let Retention { last: _, hourly, daily, weekly, monthly } = self;
+        hourly > 0 || daily > 0 || weekly > 0 || monthly > 0
+    }
+
     /// Returns the retention that keeps the backups of both.
     pub fn union(self, other: Retention) -> Retention {
         Retention::from_counts(std::array::from_fn(|rule| self.counts()[rule].max(other.counts()[rule])))

@@ -127,7 +127,7 @@ table::oneofs! {
         } => Restore(backup_change::Restore),
         Restored {
             ids: map(parsed, same),
-            node: newtype(NodeId),
+            node: with(|node| node.map_or(0, |node| node.0), |node| (node != 0).then_some(NodeId(node))),
             wall as wall_unix_ms: newtype(Timestamp),
             failure: same,
         } => Restored(backup_change::Restored),

@@ -50,7 +50,8 @@ pub enum BackupChange {
     /// Records an attempt for the restores with these ids. After a success, their volumes change to the new copies.
     Restored {
         ids: BTreeMap<BackupSubject, u64>,
-        node: NodeId,
+        /// `None` for the failure to find a node.
+        node: Option<NodeId>,
         wall: Timestamp,
         failure: Option<String>,
     },

@@ -55,7 +55,7 @@ pub(super) fn check_backup_change(
                 None => Ok(()),
             }
         }
-        BackupChange::Restored { ids, node, failure: None, .. } => {
+        BackupChange::Restored { ids, node: Some(node), failure: None, .. } => {
             state.node(*node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(*node)]))?;
             ids.keys().filter_map(BackupSubject::volume).try_for_each(|key| check_no_run(copies, key))
         }

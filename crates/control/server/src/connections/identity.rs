@@ -66,21 +66,23 @@ impl ConnectionIdentity {
             ConnectionIdentity::Host(identity) => Err(Status::permission_denied(format!(
                 "the certificate of {identity} is not valid for the agent of node {node}"
             ))),
-            ConnectionIdentity::Unauthenticated => Err(Status::unauthenticated(
-                "only agents of this cluster may call this: join first, see `wharf join --help`",
-            )),
+            ConnectionIdentity::Unauthenticated => Err(not_joined()),
         }
     }
 
     /// Checks that the caller is an agent of the cluster or root on this host.
     pub fn check_is_agent(self) -> Result<(), Status> {
         match self {
-            ConnectionIdentity::Host(Identity { role: HostRole::Agent, node, .. }) => {
-                self.check_is_agent_of(node)
-            }
             ConnectionIdentity::LocalRoot
-            | ConnectionIdentity::Host(_)
-            | ConnectionIdentity::Unauthenticated => self.check_is_agent_of(NodeId(0)),
+            | ConnectionIdentity::Host(Identity { role: HostRole::Agent, .. }) => Ok(()),
+            ConnectionIdentity::Host(identity) => Err(Status::permission_denied(format!(
+                "the certificate of {identity} is not valid for an agent"
+            ))),
+            ConnectionIdentity::Unauthenticated => Err(not_joined()),
         }
     }
+}
+
+fn not_joined() -> Status {
+    Status::unauthenticated("only agents of this cluster may call this: join first, see `wharf join --help`")
 }

@@ -66,7 +66,8 @@ impl Control {
             return Err(Status::failed_precondition(format!("volume {volume} was not moved: {reason}")));
         }
         let present = view.state.volumes().get(&volume).map(|volume| volume.current.node);
-        let node = transfer.map(|transfer| transfer.to).or(present).unwrap_or(NodeId(0));
+        let node = transfer.map(|transfer| transfer.to).or(present);
+        let node = node.ok_or_else(|| Status::not_found(format!("volume {volume} was deleted meanwhile")))?;
         Ok(v1::MoveVolumeResponse { node_name: view.state.node_name(node) })
     }
 

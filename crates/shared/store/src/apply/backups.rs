@@ -154,7 +154,7 @@ impl State {
     fn end_restores(
         &mut self,
         ids: BTreeMap<BackupSubject, u64>,
-        node: NodeId,
+        node: Option<NodeId>,
         failure: Option<(String, Timestamp)>,
         at: Timestamp,
     ) -> Result<Changes, Rejected> {
@@ -162,9 +162,10 @@ impl State {
         for (subject, id) in &ids {
             let restore =
                 self.backups.restore(subject).filter(|it| it.id == *id).ok_or(Rejected::RestoreEnded)?;
-            copies.extend(subject.volume().map(|key| (key.clone(), restore.copy_on(node))));
+            copies.extend(subject.volume().zip(node).map(|(key, node)| (key.clone(), restore.copy_on(node))));
         }
         let Some((reason, wall)) = failure else {
+            let node = node.ok_or(Rejected::RestoreEnded)?;
             return self.complete_restores(ids.into_keys().collect(), copies, node, at);
         };
         // The cause may be damage, which other backups can share.
@@ -178,6 +179,7 @@ impl State {
                 restore.failure = Some(next_failure(&restore.failure, reason.clone(), wall));
             }
         }
+        let Some(node) = node else { return Ok(Changes::default()) };
         if self.level >= FeatureLevel::RECOVERY {
             // The next attempt continues with them.
             copies.into_values().for_each(|id| self.let_expire(VolumeCopy { id, node }, at));
