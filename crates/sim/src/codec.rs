@@ -35,7 +35,11 @@ impl SimCodec {
                 self.baseline.replace(Some((service.clone(), stage.baseline)));
             }
             Some(stage) if stage.since.is_some() => {
-                steps.push(Step::Stage(Some(StageProgress { index: stage.index + 1, since: None, ..stage })));
+                steps.push(Step::Stage(Some(StageProgress {
+                    position: stage.position.next(),
+                    since: None,
+                    ..stage
+                })));
             }
             Some(_) | None => {}
         }

@@ -1,10 +1,10 @@
 //! Requests of users about the stages of a rollout, and the responses by which rollouts are judged.
 
 use model::{
-    Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
-    TrialAnswer, TrialRequest,
+    Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StagePosition, StageProgress,
+    Timestamp, TrialAnswer, TrialRequest,
 };
-use store::{AFTER_STAGES, Command, Step};
+use store::{Command, Step};
 
 use crate::{Codec, Effect, Manager, RequestError, RunError, SessionId, requests};
 
@@ -67,8 +67,8 @@ impl<C: Codec> Manager<C> {
         if !full && progress.since.is_none() {
             return Err(StageError::NotAvailable(key).into());
         }
-        let index = if full { AFTER_STAGES } else { progress.index + 1 };
-        let steps = vec![Step::Stage(Some(StageProgress { index, since: None, ..progress }))];
+        let position = if full { StagePosition::AfterStages } else { progress.position.next() };
+        let steps = vec![Step::Stage(Some(StageProgress { position, since: None, ..progress }))];
         Ok(requests::progress(service, steps, at))
     }
 

@@ -136,10 +136,12 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
 
 fn stages_have_begun(draft: &Draft<'_>) -> bool {
     match draft.service.stage() {
-        Some((_, stage)) => stage.traffic > 0 || stage.since.is_some() || stage.index > 0,
+        Some((_, stage)) => {
+            stage.traffic > 0 || stage.since.is_some() || stage.position > model::StagePosition::FIRST
+        }
         // After the last stage, only its replicas are left to show it.
         None => {
-            draft.service.spec.update.strategy.stage(0).is_some()
+            draft.service.spec.update.strategy.stage(model::StagePosition::FIRST).is_some()
                 && draft.rollout.from.is_some_and(|from| from != draft.target)
                 && draft.replicas().any(|one| one.revision == draft.target && one.desired == Desired::Running)
         }

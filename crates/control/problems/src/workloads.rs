@@ -88,7 +88,8 @@ fn fold_dependents(view: &View, mut failed: BTreeMap<&ServiceKey, Problem>) -> V
         chain.filter(|dependency| failed.contains_key(dependency)).last()
     };
     let lasting = view.state.services().filter(|service| is_lasting(service));
-    let dependents: Vec<_> = lasting.filter_map(|service| Some((&service.key, cause(&service.key)?))).collect();
+    let dependents: Vec<_> =
+        lasting.filter_map(|service| Some((&service.key, cause(&service.key)?))).collect();
     for (dependent, cause) in dependents {
         if let Some(problem) = failed.get_mut(&cause) {
             problem.affected.push(dependent.clone());

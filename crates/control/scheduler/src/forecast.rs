@@ -130,7 +130,9 @@ fn probe(change: &ChangedService<'_>, next: &Pending) -> Option<Pending> {
 fn staged_slots(change: &ChangedService<'_>) -> u32 {
     let strategy = &change.service.spec.update.strategy;
     let Some((_, progress)) = change.service.stage() else { return 0 };
-    let last = (progress.index..).map_while(|index| strategy.stage(index)).last();
+    let last = std::iter::successors(Some(progress.position), |position| Some(position.next()))
+        .map_while(|position| strategy.stage(position))
+        .last();
     last.map_or(0, |stage| (change.slots.len() as u32 * u32::from(stage.replicas)).div_ceil(100))
 }
 

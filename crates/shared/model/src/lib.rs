@@ -168,7 +168,7 @@ pub use service::{
 };
 pub use settings::{HeartbeatReply, Settings};
 pub use severity::Severity;
-pub use stage::{BlueGreen, CanaryStep, Split, Stage, StageProgress, Strategy};
+pub use stage::{Baseline, BlueGreen, CanaryStep, Split, Stage, StagePosition, StageProgress, Strategy};
 pub use subnet::{
     AddressRange, Ipv6Subnet, Protocol, Subnet, SubnetError, ipv4_address, ipv6_address, is_link_local,
 };

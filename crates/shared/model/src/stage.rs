@@ -53,7 +53,9 @@ impl Strategy {
     /// Limit of the steps of a canary rollout.
     pub const MAX_STEPS: usize = 20;
 
-    pub fn stage(&self, index: u32) -> Option<Stage> {
+    /// Returns `None` if the strategy has no stage at this position.
+    pub fn stage(&self, position: StagePosition) -> Option<Stage> {
+        let StagePosition::At(index) = position else { return None };
         match (self, index) {
             (Strategy::Canary(steps), _) => {
                 let CanaryStep { traffic, pause } = *steps.get(index as usize)?;
@@ -68,16 +70,66 @@ impl Strategy {
     }
 }
 
-/// The position of a rollout in its stages.
+/// The place of a rollout in the stages of its strategy. Later places are greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StagePosition {
+    /// The index of a stage, below [`Strategy::MAX_STEPS`].
+    At(u32),
+    /// No stage is left, but the split still keeps traffic from replicas that are to stop.
+    AfterStages,
+}
+
+impl StagePosition {
+    pub const FIRST: StagePosition = StagePosition::At(0);
+
+    /// Reads the stored form, in which [`Strategy::MAX_STEPS`] means [`StagePosition::AfterStages`].
+    pub fn from_index(index: u32) -> StagePosition {
+        if index < Strategy::MAX_STEPS as u32 { StagePosition::At(index) } else { StagePosition::AfterStages }
+    }
+
+    pub fn index(self) -> u32 {
+        match self {
+            StagePosition::At(index) => index,
+            StagePosition::AfterStages => Strategy::MAX_STEPS as u32,
+        }
+    }
+
+    /// Returns the number of the step for users, who count from 1.
+    pub fn number(self) -> u32 {
+        self.index() + 1
+    }
+
+    pub fn next(self) -> StagePosition {
+        StagePosition::from_index(self.index() + 1)
+    }
+}
+
+/// The replicas that serve the traffic which the new revision does not get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Baseline {
+    Revision(RevisionNumber),
+    /// An unfinished rollout has left replicas of several revisions. They all serve until a stable revision has replaced
+    /// the others, and the first stage begins only then.
+    Mixed,
+}
+
+/// The progress of a rollout through its stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StageProgress {
-    pub index: u32,
-    /// The revision that keeps its replicas, and serves the rest of the traffic.
+    pub position: StagePosition,
+    /// The stored form of the [`Baseline`]: see [`StageProgress::baseline_of`].
     pub baseline: RevisionNumber,
     /// The share of the new revision that is in effect, in percent. It is that of the previous stage until `since`.
     pub traffic: u8,
     /// When the pause of the stage began. `None` while its replicas start.
     pub since: Option<Timestamp>,
+}
+
+impl StageProgress {
+    /// Returns the baseline of a rollout to `target`. [`Baseline::Mixed`] is stored as the target itself.
+    pub fn baseline_of(&self, target: RevisionNumber) -> Baseline {
+        if self.baseline == target { Baseline::Mixed } else { Baseline::Revision(self.baseline) }
+    }
 }
 
 /// The division of requests and connections between two revisions.
@@ -118,7 +170,7 @@ impl Service {
     /// Returns the stage that the rollout is in. `None` during a rollback, and if the spec no longer has that stage.
     pub fn stage(&self) -> Option<(Stage, StageProgress)> {
         let progress = self.rollout.stage.filter(|_| self.revision == self.rollout.to)?;
-        Some((self.spec.update.strategy.stage(progress.index)?, progress))
+        Some((self.spec.update.strategy.stage(progress.position)?, progress))
     }
 
     /// Whether the rollout continues only when a user promotes it.

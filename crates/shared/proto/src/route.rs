@@ -91,7 +91,7 @@ table::conversions! {
     }
 
     StageProgress as v1::StageProgress {
-        index: same,
+        position as index: with(|position| position.index(), |index| model::StagePosition::from_index(index)),
         baseline: newtype(RevisionNumber),
         traffic as traffic_percent: ranged(0..=100),
         since as since_unix_ms: optional_newtype(Timestamp),

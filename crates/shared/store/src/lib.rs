@@ -52,7 +52,7 @@ mod volume_groups;
 mod volume_users;
 mod volumes;
 
-pub use apply::{AFTER_STAGES, Changes, Outcome, Rejected, baseline, has_switched};
+pub use apply::{Changes, Outcome, Rejected, baseline, has_switched};
 pub use backups::{BackupChange, Backups};
 pub use command::{
     Apply, Command, NodeChange, PushChange, PutNamespace, PutValueSet, ReplicaPlacement, Step, TrustChange,

@@ -136,7 +136,7 @@ fn counted_revisions(service: &Service, steps: &[Step]) -> Option<Vec<RevisionNu
     let after =
         steps.iter().rev().find_map(|step| if let Step::Stage(next) = step { Some(*next) } else { None });
     let after = after.unwrap_or(Some(before));
-    let is_staged = after.is_some_and(|stage| strategy.stage(stage.index).is_some());
+    let is_staged = after.is_some_and(|stage| strategy.stage(stage.position).is_some());
     Some(if is_staged { vec![before.baseline] } else { vec![before.baseline, to] })
 }
 

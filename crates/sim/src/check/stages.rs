@@ -90,9 +90,10 @@ impl World {
         if let Some(since) = next.and_then(|next| next.since) {
             self.stages.pauses.entry((service.key.clone(), since)).or_insert(self.cx.now);
         }
-        let is_left = next.is_none_or(|next| next.index > previous.index);
+        let is_left = next.is_none_or(|next| next.position > previous.position);
         let is_real = service.wanted() > 0 && previous.baseline != service.rollout.to;
-        if let Some(stage) = service.spec.update.strategy.stage(previous.index).filter(|_| is_left && is_real)
+        if let Some(stage) =
+            service.spec.update.strategy.stage(previous.position).filter(|_| is_left && is_real)
         {
             self.check_pause(&service.key, stage, previous);
         }

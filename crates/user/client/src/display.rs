@@ -33,7 +33,7 @@ pub fn rollout(service: &Service) -> &'static str {
 pub fn stage(service: &Service) -> Option<String> {
     let (_, progress) = service.stage()?;
     match &service.spec.update.strategy {
-        Strategy::Canary(steps) => Some(format!("step {} of {}", progress.index + 1, steps.len())),
+        Strategy::Canary(steps) => Some(format!("step {} of {}", progress.position.number(), steps.len())),
         Strategy::BlueGreen(_) if progress.traffic < 100 => Some("before the switch".to_owned()),
         Strategy::BlueGreen(_) => Some("after the switch".to_owned()),
         Strategy::Rolling => None,

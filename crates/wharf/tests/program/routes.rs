@@ -5,7 +5,7 @@ use std::{
     process::{Child, Stdio},
 };
 
-use model::{RevisionNumber, RolloutPhase, Route, Service, StageProgress, Strategy};
+use model::{RevisionNumber, RolloutPhase, Route, Service, StagePosition, StageProgress, Strategy};
 use proto::v1::{self, certificate_status::State};
 use serde_json::Value as Json;
 
@@ -219,7 +219,8 @@ fn a_route_that_needs_the_new_revision_does_not_fail_a_rollout_that_awaits_promo
     stored.spec.routes = vec![route().try_into().expect("a route")];
     stored.spec.update.strategy = Strategy::BlueGreen(Default::default());
     let (baseline, since) = (RevisionNumber(1), Some(stored.rollout.started_at));
-    stored.rollout.stage = Some(StageProgress { index: 0, baseline, traffic: 0, since });
+    stored.rollout.stage =
+        Some(StageProgress { position: StagePosition::FIRST, baseline, traffic: 0, since });
     web.service = Some((&stored).into());
     let mut answer = listed(State::Valid, None);
     answer.routes[0].problem = Some("revision 1 lacks the port".to_owned());

@@ -6,7 +6,8 @@ use std::{
 };
 
 use model::{
-    BlueGreen, RevisionNumber, RolloutPhase, Service, StageProgress, Strategy, Timestamp, WaitingOn,
+    BlueGreen, RevisionNumber, RolloutPhase, Service, StagePosition, StageProgress, Strategy, Timestamp,
+    WaitingOn,
 };
 use proto::v1;
 use rustix::process::{Pid, Signal, kill_process};
@@ -72,7 +73,8 @@ fn in_stage(index: u32, traffic: u8) -> v1::ServiceStatus {
     let mut service = Service::try_from(found.service.clone().expect("a service")).expect("a service");
     service.spec.update.strategy = Strategy::BlueGreen(BlueGreen::default());
     let (baseline, since) = (RevisionNumber(1), Some(Timestamp(95_000)));
-    service.rollout.stage = Some(StageProgress { index, baseline, traffic, since });
+    service.rollout.stage =
+        Some(StageProgress { position: StagePosition::from_index(index), baseline, traffic, since });
     let on = WaitingOn::Stage { state: "errors: 1.0% new, 0.9% old".to_owned() };
     let waiting_on = vec![v1::WaitingOnStatus { text: on.to_string(), waiting_on: Some((&on).into()) }];
     v1::ServiceStatus { service: Some((&service).into()), ready: 2, available: 2, waiting_on, ..found }

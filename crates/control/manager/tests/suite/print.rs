@@ -187,7 +187,7 @@ impl Printer {
 
     fn step(&mut self, service: &ServiceKey, step: &Step) -> String {
         match step {
-            Step::Stage(Some(stage)) => format!("stage {} with {}%", stage.index + 1, stage.traffic),
+            Step::Stage(Some(stage)) => format!("stage {} with {}%", stage.position.number(), stage.traffic),
             Step::Stage(None) => "end of stages".to_owned(),
             Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
             Step::Repair { slot, reason } => format!("repair slot {slot}: {reason}"),

@@ -32,7 +32,7 @@ impl<'a> Draft<'a> {
     /// Returns the stage after the steps so far, like [`model::Service::stage`].
     pub(crate) fn stage(&self) -> Option<(Stage, StageProgress)> {
         let progress = self.rollout.stage.filter(|_| self.target == self.rollout.to)?;
-        Some((self.service.spec.update.strategy.stage(progress.index)?, progress))
+        Some((self.service.spec.update.strategy.stage(progress.position)?, progress))
     }
 
     pub(crate) fn set_stage(&mut self, stage: Option<StageProgress>) {

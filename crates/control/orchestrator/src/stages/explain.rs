@@ -9,7 +9,7 @@ use crate::{draft::Draft, error_rates};
 pub(super) fn stage(draft: &Draft<'_>, stage: Stage, progress: StageProgress, available: u32) -> String {
     let (key, new, old) = (&draft.service.key, draft.target, progress.baseline);
     let name = match &draft.service.spec.update.strategy {
-        Strategy::Canary(steps) => format!("step {} of {}", progress.index + 1, steps.len()),
+        Strategy::Canary(steps) => format!("step {} of {}", progress.position.number(), steps.len()),
         Strategy::BlueGreen(_) | Strategy::Rolling => "blue-green".to_owned(),
     };
     if draft.limits.wanted == 0 {
@@ -33,7 +33,7 @@ pub(super) fn stage(draft: &Draft<'_>, stage: Stage, progress: StageProgress, av
             "{now}; waiting for its replicas ({available} of {slots} available), which run beside the {all} of revision {old}"
         );
     }
-    let next = match draft.service.spec.update.strategy.stage(progress.index + 1) {
+    let next = match draft.service.spec.update.strategy.stage(progress.position.next()) {
         Some(next) => format!("it gets {}%", next.traffic),
         None if progress.traffic == 100 => format!("revision {old} stops"),
         None => "it replaces all replicas".to_owned(),

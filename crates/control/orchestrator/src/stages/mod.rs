@@ -11,10 +11,10 @@ mod explain;
 mod pause;
 
 use model::{
-    Desired, IdSource, RevisionNumber, RolloutPhase, Service, Stage, StageProgress, StopReason, Timestamp,
-    WaitingOn,
+    Baseline, Desired, IdSource, RevisionNumber, RolloutPhase, Service, Stage, StagePosition, StageProgress,
+    StopReason, Timestamp, WaitingOn,
 };
-use store::{AFTER_STAGES, State, Step};
+use store::{State, Step};
 
 use crate::{
     draft::{Draft, Track},
@@ -63,17 +63,19 @@ fn advance(draft: &mut Draft<'_>, stage: Stage, progress: StageProgress, ids: &m
         draft.suspend();
         return true;
     }
-    if progress.baseline == draft.target {
+    if progress.baseline_of(draft.target) == Baseline::Mixed {
         return establish_baseline(draft, progress, ids);
     }
     let next = match progress.since {
-        _ if draft.limits.wanted == 0 => StageProgress { index: AFTER_STAGES, since: None, ..progress },
+        _ if draft.limits.wanted == 0 => {
+            StageProgress { position: StagePosition::AfterStages, since: None, ..progress }
+        }
         _ if !draft.may_start() => return false,
         None if draft.within(new_track(draft, stage), |new| new.is_all_available_at_target()) => {
             StageProgress { traffic: stage.traffic, since: Some(draft.now), ..progress }
         }
         Some(since) if pause::end(draft, stage, since).is_some_and(|end| end <= draft.now) => {
-            StageProgress { index: progress.index + 1, since: None, ..progress }
+            StageProgress { position: progress.position.next(), since: None, ..progress }
         }
         None | Some(_) => return false,
     };
@@ -130,8 +132,8 @@ fn stop_unused(draft: &mut Draft<'_>, serves: impl Fn(&SlotReplica<'_>) -> bool)
 fn leave(draft: &mut Draft<'_>) {
     let Some(progress) = draft.rollout.stage.filter(|_| draft.target == draft.rollout.to) else { return };
     let takes_all = progress.traffic == 100 || draft.limits.wanted > 0 && draft.is_all_available_at_target();
-    let next = StageProgress { index: AFTER_STAGES, traffic: 100, since: None, ..progress };
-    let next = (takes_all && progress.baseline != draft.target).then_some(next);
+    let next = StageProgress { position: StagePosition::AfterStages, traffic: 100, since: None, ..progress };
+    let next = (takes_all && progress.baseline_of(draft.target) != Baseline::Mixed).then_some(next);
     if next != Some(progress) {
         draft.set_stage(next);
     }
@@ -144,7 +146,7 @@ fn fill_tracks(draft: &mut Draft<'_>, stage: Stage, progress: StageProgress, ids
     for replica in prepared.copied().collect::<Vec<_>>() {
         draft.stop(&replica, StopReason::Surplus);
     }
-    let has_baseline = progress.baseline != draft.target;
+    let has_baseline = progress.baseline_of(draft.target) != Baseline::Mixed;
     let old_track = match has_baseline {
         true => Some(Track::Baseline(progress.baseline)),
         false => future_baseline(draft).map(Track::Mixed),

@@ -6,7 +6,7 @@ use model::{
     BackendProtocol, BlueGreen, Bytes, CanaryStep, Certificate, Challenge, HostName, Issued, Issuer,
     IssuerAccount, ListedProxies, ListedRoute, ListedService, Listeners, Order, OrderFailure,
     OrderFailureCause as Cause, ProxiedService, ProxyConfig, ProxyReport, ProxySettings, Responses, Route,
-    RouteTimeouts, SecretText, Split, StageProgress, Tls, probe::ProbePort,
+    RouteTimeouts, SecretText, Split, StagePosition, StageProgress, Tls, probe::ProbePort,
 };
 use proptest::{
     collection::{btree_map, btree_set, vec},
@@ -105,7 +105,7 @@ pub(crate) fn update_strategy() -> BoxedStrategy<model::Strategy> {
 pub(crate) fn stage() -> impl Strategy<Value = Option<StageProgress>> {
     let progress = (any::<u32>(), number(), 0_u8..=100, option::of(time()));
     option::of(progress.prop_map(|(index, baseline, traffic, since)| StageProgress {
-        index,
+        position: StagePosition::from_index(index),
         baseline,
         traffic,
         since,

@@ -3,8 +3,8 @@
 use model::{
     Bytes, CanaryStep, Certificate, Challenge, ContentId, FeatureLevel, HostName, Issued, Issuer,
     IssuerAccount, Millis, Order, OrderFailure, OrderFailureCause, ProxySettings, RevisionHash,
-    RevisionNumber, Route, SecretText, ServiceKey, ServiceSpec, StageProgress, Strategy, Timestamp, Tls,
-    Version,
+    RevisionNumber, Route, SecretText, ServiceKey, ServiceSpec, StagePosition, StageProgress, Strategy,
+    Timestamp, Tls, Version,
 };
 use store::{Apply, Command, PutNamespace, RoutingChange, State, Step};
 
@@ -85,7 +85,12 @@ fn certificate() -> Certificate {
 /// The commands in an order in which they can be applied, from version 2 on.
 pub(crate) fn commands() -> Vec<(&'static str, Command)> {
     let routing = |change| Command::Routing { change, at: AT };
-    let stage = StageProgress { index: 0, baseline: RevisionNumber(1), traffic: 10, since: Some(AT) };
+    let stage = StageProgress {
+        position: StagePosition::FIRST,
+        baseline: RevisionNumber(1),
+        traffic: 10,
+        since: Some(AT),
+    };
     let steps = vec![Step::Stage(Some(stage)), Step::Maintenance(Some("back at noon".to_owned()))];
     let settings =
         ProxySettings { acme_email: Some("admin@example.com".to_owned()), ..ProxySettings::default() };

@@ -29,7 +29,7 @@ use model::{
     TokenId, ValueSetKey, Version, VolumeKey,
 };
 
-pub use stages::{AFTER_STAGES, baseline, has_switched};
+pub use stages::{baseline, has_switched};
 
 use crate::{Command, PushChange, PushedImages, State};
 

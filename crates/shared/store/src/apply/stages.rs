@@ -1,23 +1,16 @@
 //! The stages of canary and blue-green rollouts, as far as commands of users decide them: whether a rollout has stages,
 //! and what becomes of them when the service changes. The orchestrator takes the steps between them.
-//!
-//! Two values of [`StageProgress`] have a special meaning:
-//! - The index [`AFTER_STAGES`]: no stage is left, but the split still keeps traffic from replicas that are to stop.
-//! - A baseline that is the target itself: an unfinished rollout has left replicas of several revisions. They all serve
-//!   until a stable revision has replaced the others, and the first stage begins only then.
 
 use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
 
 use model::{
-    Desired, Mode, Replica, ReplicaTemplate, RevisionNumber, RevisionStatus, RolloutPhase, Service,
-    ServiceKey, StageProgress, StopReason, Strategy, Timestamp, UpdateOrder, rollout::without_secrets,
+    Baseline, Desired, Mode, Replica, ReplicaTemplate, RevisionNumber, RevisionStatus, RolloutPhase, Service,
+    ServiceKey, StagePosition, StageProgress, StopReason, Strategy, Timestamp, UpdateOrder,
+    rollout::without_secrets,
 };
 
 use super::Changes;
 use crate::State;
-
-/// An index at which no strategy has a stage.
-pub const AFTER_STAGES: u32 = Strategy::MAX_STEPS as u32;
 
 /// Whether a new rollout follows the strategy of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +21,11 @@ pub(super) enum Stages {
 
 /// Returns the revision that has a replica in every slot because the rollout is in a stage. It can take over at once.
 pub fn baseline(service: &Service) -> Option<RevisionNumber> {
-    service.stage().map(|(_, progress)| progress.baseline).filter(|baseline| *baseline != service.rollout.to)
+    let (_, progress) = service.stage()?;
+    match progress.baseline_of(service.rollout.to) {
+        Baseline::Revision(revision) => Some(revision),
+        Baseline::Mixed => None,
+    }
 }
 
 /// Whether the new revision has all traffic and needs no further approval, although the previous replicas still exist.
@@ -82,25 +79,36 @@ impl State {
             return self.continued_stage(&old, next);
         }
         let is_staged = stages == Stages::Follow && next.spec.replicas > 0 && self.allows_stages(next);
-        let Some(previous) = old.rollout.stage.filter(|stage| stage.baseline != old.rollout.to) else {
+        let Some(previous) =
+            old.rollout.stage.filter(|stage| stage.baseline_of(old.rollout.to) != Baseline::Mixed)
+        else {
             let baseline = self.first_baseline(&old, to);
             let baseline =
                 baseline.filter(|baseline| is_staged && self.may_fall_back(&old.key, to, *baseline))?;
-            let first = StageProgress { index: 0, baseline, traffic: 0, since: None };
+            let first = StageProgress { position: StagePosition::FIRST, baseline, traffic: 0, since: None };
             return (!self.is_same_release(next, baseline, to)).then_some(first);
         };
         let has_switched = has_switched(&old);
         if to == previous.baseline && (!has_switched || old.stage().is_some()) {
             // Its replicas are all there, so they get the traffic at once.
             let baseline = old.rollout.to;
-            return Some(StageProgress { index: AFTER_STAGES, baseline, traffic: 100, since: None });
+            return Some(StageProgress {
+                position: StagePosition::AfterStages,
+                baseline,
+                traffic: 100,
+                since: None,
+            });
         }
         if has_switched {
             self.set_revision_status(&old.key, old.revision, RevisionStatus::Stable);
         }
         let baseline = if has_switched { old.revision } else { previous.baseline };
-        let index = if is_staged && !self.is_same_release(next, baseline, to) { 0 } else { AFTER_STAGES };
-        Some(StageProgress { index, baseline, traffic: 0, since: None })
+        let position = if is_staged && !self.is_same_release(next, baseline, to) {
+            StagePosition::FIRST
+        } else {
+            StagePosition::AfterStages
+        };
+        Some(StageProgress { position, baseline, traffic: 0, since: None })
     }
 
     /// Returns the baseline of a rollout that does not follow a stage. `None` if no revision serves that is worth
@@ -131,13 +139,14 @@ impl State {
     fn continued_stage(&self, old: &Service, next: &Service) -> Option<StageProgress> {
         let mut progress = old.rollout.stage?;
         let (before, after) = (&old.spec.update.strategy, &next.spec.update.strategy);
-        let previous = before.stage(progress.index);
+        let previous = before.stage(progress.position);
         if previous.is_none() || !self.allows_stages(next) {
-            progress.index = AFTER_STAGES;
+            progress.position = StagePosition::AfterStages;
         } else if discriminant(before) != discriminant(after) {
-            progress.index = if has_switched(old) { AFTER_STAGES } else { 0 };
+            progress.position =
+                if has_switched(old) { StagePosition::AfterStages } else { StagePosition::FIRST };
         }
-        let stage = after.stage(progress.index);
+        let stage = after.stage(progress.position);
         if stage != previous {
             progress.since = None;
             progress.traffic = progress.traffic.min(stage.map_or(100, |stage| stage.traffic));
@@ -149,7 +158,7 @@ impl State {
     fn allows_stages(&self, service: &Service) -> bool {
         let (spec, key) = (&service.spec, &service.key);
         let mut replicas = self.replicas_of(key).filter(|replica| replica.run.is_none());
-        spec.update.strategy.stage(0).is_some()
+        spec.update.strategy.stage(StagePosition::FIRST).is_some()
             && spec.mode == Mode::Replicated
             && spec.update.order == UpdateOrder::StartFirst
             && !spec.template.runs_once()

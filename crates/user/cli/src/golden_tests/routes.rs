@@ -5,7 +5,7 @@ use client::{
     status::ServiceView,
     wait::{Verdict, rollouts, routes::evaluate},
 };
-use model::{NodeReadiness, RevisionNumber, RolloutPhase, Route, StageProgress};
+use model::{NodeReadiness, RevisionNumber, RolloutPhase, Route, StagePosition, StageProgress};
 use proto::v1::{self, apply_result::Outcome, certificate_status::State};
 
 use super::{
@@ -78,9 +78,14 @@ pub(super) fn routes() -> Routes {
 pub(super) fn canary(index: u32) -> ServiceView {
     let mut service = fixtures::service(&fixtures::manifest(&format!("{ROUTES}{CANARY}")));
     (service.revision, service.rollout.phase) = (service.rollout.to, RolloutPhase::Progressing);
-    let traffic = service.spec.update.strategy.stage(index).expect("a stage").traffic;
-    service.rollout.stage =
-        Some(StageProgress { index, baseline: RevisionNumber(1), traffic, since: Some(at(70_000)) });
+    let traffic =
+        service.spec.update.strategy.stage(StagePosition::from_index(index)).expect("a stage").traffic;
+    service.rollout.stage = Some(StageProgress {
+        position: StagePosition::from_index(index),
+        baseline: RevisionNumber(1),
+        traffic,
+        since: Some(at(70_000)),
+    });
     ServiceView { waiting_on: Vec::new(), ready: 1, available: 1, ..fixtures::view(service) }
 }
 

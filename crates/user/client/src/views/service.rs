@@ -112,7 +112,7 @@ pub(super) fn rollout(service: &Service) -> Rollout {
     let reason = display::rollout_failure(phase).map(str::to_owned);
     let from = from.map(|revision| revision.0);
     let stage = service.stage().map(|(_, progress)| Stage {
-        step: progress.index + 1,
+        step: progress.position.number(),
         traffic_percent: progress.traffic,
         baseline: progress.baseline.0,
         paused_at: progress.since.map(Time),

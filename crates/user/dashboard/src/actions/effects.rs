@@ -102,7 +102,9 @@ pub(super) fn promote(found: &ServiceView) -> Result<Effect, &'static str> {
     let (_, progress) = paused.ok_or(
         "The new replicas of this step are not all available yet. Wait for them, or skip all remaining steps.",
     )?;
-    let Some(next) = service.spec.update.strategy.stage(progress.index + 1) else { return Ok(finish(found)) };
+    let Some(next) = service.spec.update.strategy.stage(progress.position.next()) else {
+        return Ok(finish(found));
+    };
     let (revision, from, to) = (service.revision, progress.traffic, next.traffic);
     let pause = next.pause.map_or("until it is promoted again".to_owned(), |time| format!("for {time}"));
     Ok(Effect::of(format!("Raises the share of revision {revision} from {from}% to {to}% of the traffic."))

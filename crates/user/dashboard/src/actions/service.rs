@@ -59,7 +59,7 @@ pub(super) async fn try_out(client: &mut Client, proposal: &mut Proposal) {
 /// Covers everything that users change, and rollbacks. The progress of replicas is not part of it.
 fn state(service: &Service) -> String {
     let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
-    let stage = service.stage().map(|(_, progress)| progress.index);
+    let stage = service.stage().map(|(_, progress)| progress.position.index());
     let requested = service.runs.iter().rfind(|run| matches!(run.cause, RunCause::Request { .. }));
     let identity = (service.created_at, service.generation, service.revision);
     fingerprint((identity, is_paused, stage, requested.map(|run| run.number)))

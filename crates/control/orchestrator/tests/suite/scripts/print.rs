@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use model::{Desired, ReplicaId, RolloutPhase, StageProgress};
+use model::{Desired, ReplicaId, RolloutPhase, StagePosition, StageProgress};
 use orchestrator::Plan;
-use store::{AFTER_STAGES, Step};
+use store::Step;
 
 use crate::scripts::Script;
 
@@ -82,9 +82,12 @@ impl Script {
     }
 }
 
-fn describe(&StageProgress { index, baseline, traffic, since }: &StageProgress) -> String {
-    let name =
-        if index == AFTER_STAGES { "after the stages".to_owned() } else { format!("stage {}", index + 1) };
+fn describe(&StageProgress { position, baseline, traffic, since }: &StageProgress) -> String {
+    let name = if position == StagePosition::AfterStages {
+        "after the stages".to_owned()
+    } else {
+        format!("stage {}", position.number())
+    };
     let pause = if since.is_some() { ", pausing" } else { "" };
     format!("{name}: {traffic}% against revision {baseline}{pause}")
 }

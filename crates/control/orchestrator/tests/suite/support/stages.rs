@@ -1,8 +1,8 @@
 //! The requests of users about stages, as the manager commits them, and the reports of proxies.
 
-use model::{Desired, Responses, RevisionNumber, ServiceKey, StageProgress};
+use model::{Desired, Responses, RevisionNumber, ServiceKey, StagePosition, StageProgress};
 use orchestrator::Plan;
-use store::{AFTER_STAGES, Step};
+use store::Step;
 
 use super::Cluster;
 
@@ -12,16 +12,23 @@ impl Cluster {
     }
 
     pub(crate) fn promote(&mut self, key: &ServiceKey) {
-        self.go_to_stage(key, self.service(key).rollout.stage.unwrap().index + 1);
+        self.go_to_stage(key, self.service(key).rollout.stage.unwrap().position.next().index());
     }
 
     pub(crate) fn skip_stages(&mut self, key: &ServiceKey) {
-        self.go_to_stage(key, AFTER_STAGES);
+        self.go_to_stage(key, StagePosition::AfterStages.index());
     }
 
     fn go_to_stage(&mut self, key: &ServiceKey, index: u32) {
         let (_, progress) = self.service(key).stage().unwrap();
-        self.steps(key, vec![Step::Stage(Some(StageProgress { index, since: None, ..progress }))]);
+        self.steps(
+            key,
+            vec![Step::Stage(Some(StageProgress {
+                position: StagePosition::from_index(index),
+                since: None,
+                ..progress
+            }))],
+        );
     }
 
     pub(crate) fn abort(&mut self, key: &ServiceKey) {

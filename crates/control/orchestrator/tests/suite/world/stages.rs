@@ -61,10 +61,10 @@ impl World {
                 self.tally.shares_raised += 1;
             }
             let fails = matches!(plan.steps.get(position + 1), Some(Step::RollBack { .. }));
-            let is_left = !fails && next.is_none_or(|next| next.index > previous.index);
+            let is_left = !fails && next.is_none_or(|next| next.position > previous.position);
             let is_real = wanted > 0 && previous.baseline != before.rollout.to;
             if let Some(stage) =
-                before.spec.update.strategy.stage(previous.index).filter(|_| is_left && is_real)
+                before.spec.update.strategy.stage(previous.position).filter(|_| is_left && is_real)
             {
                 let end = previous.since.zip(stage.pause).map(|(since, pause)| since + pause);
                 assert!(end.is_some_and(|end| end <= now), "the pause is skipped: {previous:?} {plan:#?}");
