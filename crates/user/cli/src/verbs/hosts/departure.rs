@@ -20,8 +20,13 @@ pub(super) async fn obstacles(
     let Some(node) = member.node else { return Ok(all) };
     let (name, client) = (member.name, &mut cluster.client.clone());
     let volumes = volumes::list(client, None).await?;
+    let is_down = node.readiness == NodeReadiness::Down;
+    // A down node cannot delete its leftovers, and the cluster does not need them.
+    let is_leftover = |copy: &&volumes::UnknownCopy| copy.is_partial || copy.expires_at.is_some();
+    let unknown = volumes.unknown.iter().filter(|copy| copy.node == name && !(is_down && is_leftover(copy)));
+    all.extend(unknown.map(|it| format!("{name} has a copy of {}: {}", it.volume, it.advice())));
     let there = volumes.volumes.iter().filter(|it| it.node == name).map(|it| it.volume.key.to_string());
-    if node.readiness == NodeReadiness::Down {
+    if is_down {
         let there = Vec::from_iter(there);
         all.extend((!there.is_empty()).then(|| {
             format!(
@@ -40,8 +45,6 @@ pub(super) async fn obstacles(
         staying
             .map(|key| format!("{name} has the volume {key}; move it with `wharf volume move {key} --wait`")),
     );
-    let unknown = volumes.unknown.iter().filter(|it| it.node == name);
-    all.extend(unknown.map(|it| format!("{name} has a copy of {}: {}", it.volume, it.advice())));
     Ok(all)
 }
 

@@ -79,9 +79,14 @@ pub(super) async fn run(global: &Global, named: &str, options: &Options) -> Resu
         );
     }
     let (name, title) = (member.as_ref().map_or(named, |it| it.name), cluster.title(&members));
+    let needs_drain =
+        member.as_ref().and_then(|it| it.node).is_some_and(|node| node.readiness != NodeReadiness::Down);
     let plan = match (&host, &member) {
-        (Some(host), Some(_)) => {
+        (Some(host), Some(_)) if needs_drain => {
             format!("drain {name} ({}), remove it from {title}, and uninstall wharf there", host.destination)
+        }
+        (Some(host), Some(_)) => {
+            format!("remove {name} ({}) from {title}, and uninstall wharf there", host.destination)
         }
         (Some(host), None) => {
             format!("uninstall wharf from {}, which is no longer in {title}", host.destination)
@@ -96,7 +101,7 @@ pub(super) async fn run(global: &Global, named: &str, options: &Options) -> Resu
         cluster.remember(host, &members).await?;
     }
     if let Some(member) = &member {
-        if member.node.is_some_and(|node| node.readiness != NodeReadiness::Down) {
+        if needs_drain {
             let nodes = vec![name.to_owned()];
             let drain = args::Drain { nodes, wait: true, timeout: DRAIN_TIMEOUT, ..Default::default() };
             let code = node::drain(&mut cluster.client, drain).await?;
