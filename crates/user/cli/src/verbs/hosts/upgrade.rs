@@ -9,6 +9,7 @@ use client::{
     overview,
     query::{self, StatusQuery},
 };
+use dial::ssh;
 use model::{ClusterId, Desired, Subject};
 
 use super::{
@@ -130,8 +131,14 @@ fn is_older(one: &Facts, other: &Facts) -> bool {
 /// Takes back an interrupted upgrade that may have cost the quorum. Returns whether there was one.
 async fn revert_servers(global: &Global, args: &Upgrade) -> Result<bool, Failure> {
     let mut opener = Opener::new(&args.options.from);
-    if let Some(context) = global.selected_context()? {
-        opener.open(&Vec::from_iter(Contexts::read()?.get(&context)?.hosts.values().cloned())).await;
+    if let Some(name) = global.selected_context()? {
+        let contexts = Contexts::read()?;
+        let context = contexts.get(&name)?;
+        opener.open(&Vec::from_iter(context.hosts.values().cloned())).await;
+        // A colleague's context has only the addresses of the servers.
+        let addresses = context.remote_cluster(&name)?.addresses;
+        let of_servers = addresses.iter().filter_map(|address| ssh::parse(address));
+        opener.open(&Vec::from_iter(of_servers.map(|(destination, _)| destination.to_owned()))).await;
     }
     opener.open(&args.hosts).await;
     let mut hosts = opener.hosts;
