@@ -135,7 +135,10 @@ pub async fn dial_with(
                 endpoint.connect_timeout(patience.connect).connect_with_connector(connect).await
             }
             ServerEndpoint::Tls { address, name, config } if is_ssh => {
+                let mut next_login = login;
                 let connect = move |_: Uri| {
+                    // When the channel reconnects, no other attempt competes for the terminal.
+                    let login = std::mem::replace(&mut next_login, ssh::Login::Attended);
                     ssh::tunnel::connect(address.clone(), name.clone(), config.clone().into(), login)
                         .map_ok(TokioIo::new)
                 };

@@ -6,7 +6,7 @@
 use std::{
     collections::VecDeque,
     error::Error as StdError,
-    fmt,
+    fmt, io,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -86,9 +86,13 @@ pub fn root_cause(error: &DialError) -> String {
     last.to_string()
 }
 
-/// Whether `ssh` has not reached the host. It has the same exit code for all failures.
+/// Whether a host was not reached, so that no answer of the user would help.
 fn is_unreachable(error: &DialError) -> bool {
-    root_cause(error).starts_with("ssh: connect to host")
+    let first: &(dyn StdError + 'static) = error.source.as_ref();
+    let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
+    causes.any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == io::ErrorKind::HostUnreachable)
+    })
 }
 
 impl ServerPool {

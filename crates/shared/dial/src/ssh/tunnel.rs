@@ -134,6 +134,10 @@ impl Tunnel<'_> {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error),
             Err(error) => Err(match ssh.errors().await {
                 said if said.is_empty() => error,
+                // `ssh` has the same exit code for all failures.
+                said if said.starts_with("ssh: connect to host") => {
+                    io::Error::new(io::ErrorKind::HostUnreachable, said)
+                }
                 said => io::Error::other(said),
             }),
         }

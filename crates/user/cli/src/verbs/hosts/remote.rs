@@ -288,7 +288,7 @@ impl Remote {
 
     fn connection_failure(&self) -> Failure {
         Failure::new(format!("the connection to {} has failed", self.destination))
-            .help("when ssh reaches the host, run the same command again")
+            .help("repair the login with plain `ssh`, then run the same command again; see deploy/reference/install.md#ssh-problems")
     }
 }
 
