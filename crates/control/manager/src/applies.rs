@@ -108,7 +108,9 @@ impl<C: Codec> Manager<C> {
             None => 0,
         };
         // Resolved before the log, which always contains a number: servers of all builds apply the same.
-        if let (true, Some(existing)) = (keep_replicas, existing) {
+        if let Some(existing) =
+            existing.filter(|existing| keep_replicas && !spec.ends_group_of(&existing.spec))
+        {
             spec.replicas = existing.spec.replicas;
         }
         let running = runs.map(|runs| &*runs.template);

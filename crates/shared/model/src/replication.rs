@@ -30,6 +30,12 @@ impl ServiceSpec {
         self.node_loss.recover_after.or(self.has_members().then_some(NodeLoss::RECOVER_MEMBERS_AFTER))
     }
 
+    /// Whether the replicas of `before` stop being members. They would all write to the volume of the first one, so a
+    /// declaration without a number of replicas does not keep theirs.
+    pub fn ends_group_of(&self, before: &ServiceSpec) -> bool {
+        before.has_members() && !self.has_members()
+    }
+
     /// Whether the replicas replicate each other, so that planned actions take one of them at a time.
     pub fn has_members(&self) -> bool {
         match self.replication {

@@ -94,6 +94,9 @@ fn check_fields(declared: &ServiceSpec, result: &v1::ApplyResult) -> Result<(), 
 fn keep_replicas(declared: &mut ServiceDeclaration, result: &v1::ApplyResult) -> bool {
     let previous = result.previous.as_ref().and_then(|service| service.spec.as_ref());
     let Some(kept) = previous.filter(|_| declared.keep_replicas) else { return false };
+    if model::ServiceSpec::try_from(kept.clone()).is_ok_and(|before| declared.spec.ends_group_of(&before)) {
+        return false;
+    }
     declared.spec.replicas = kept.replicas;
     result.resolved.as_ref().is_none_or(|resolved| resolved.replicas != kept.replicas)
 }

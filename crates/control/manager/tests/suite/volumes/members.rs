@@ -401,3 +401,13 @@ fn an_unknown_copy_joins_although_the_restored_state_names_its_slot_first() {
     test.settle();
     assert_eq!((test.starts().as_str(), test.copy(1)), ("join join join", empty));
 }
+
+#[test]
+fn a_manifest_without_a_number_keeps_the_replicas_only_while_they_are_members() {
+    let mut test = Test::with_members(FULL);
+    let replicas = |test: &Test| test.view().state.services().next().unwrap().spec.replicas;
+    test.run("apply # db volume=data replicas=kept one-per=node replication=full say=2");
+    assert_eq!(replicas(&test), 3);
+    test.run("apply # db volume=data replicas=kept one-per=node");
+    assert_eq!(replicas(&test), 1);
+}

@@ -210,9 +210,7 @@ async fn adapt(
     for (_, service) in input.translated_mut() {
         service.commit = commits.get(&service.key.namespace).cloned();
         let before = deployed.service(&service.key).map(|it| &it.spec);
-        // Replicas that are no longer members would all write to the volume of the first.
-        let ends_group = before.is_some_and(|it| it.has_members()) && !service.spec.has_members();
-        service.keep_replicas &= before.is_none_or(|it| it.replicas > 0) && !ends_group;
+        service.keep_replicas &= before.is_none_or(|it| it.replicas > 0 && !service.spec.ends_group_of(it));
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
     note_new_networks(input, &deployed);
