@@ -101,9 +101,8 @@ async fn bring_up(
         Ok(code) => code,
         Err(failure) => {
             report(&failure.render());
-            eprint(
-                "the cluster keeps running: correct the error and run `wharf apply` in another terminal\n",
-            );
+            let place = other_terminal(global);
+            eprint(&format!("the cluster keeps running: correct the error, and run `wharf apply` {place}\n"));
             failure.exit_code()
         }
     };
@@ -138,15 +137,19 @@ fn addresses(services: &[ServiceView], host: Option<Ipv4Addr>) -> Vec<String> {
     lines
 }
 
+/// Says how another terminal reaches this cluster. A current context takes precedence over the usual socket.
+fn other_terminal(global: &Global) -> String {
+    let is_usual = global.socket == std::path::Path::new("/run/wharf/wharf.sock");
+    match global.selected_context() {
+        Ok(None) if is_usual => "in another terminal".to_owned(),
+        Ok(_) | Err(_) => {
+            format!("in another terminal after `export WHARF_SOCKET={}`", global.socket.display())
+        }
+    }
+}
+
 fn hint(global: &Global, args: &args::Dev, namespace: &model::Name) -> String {
-    let data = args.data.display();
-    let usual = std::path::Path::new("/run/wharf/wharf.sock");
-    let socket = match global.socket == usual {
-        true => String::new(),
-        false => format!(" after `export WHARF_SOCKET={}`", global.socket.display()),
-    };
+    let (data, place) = (args.data.display(), other_terminal(global));
     let option = if namespace.as_str() == "default" { String::new() } else { format!(" -n {namespace}") };
-    format!(
-        "state and logs are in {data}\nin another terminal{socket}: wharf get services{option}, wharf logs{option} NAME"
-    )
+    format!("state and logs are in {data}\n{place}: wharf get services{option}, wharf logs{option} NAME")
 }
