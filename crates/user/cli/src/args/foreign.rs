@@ -68,6 +68,7 @@ impl Familiar {
             };
             for (name, value) in parts {
                 match is_placeholder(name) {
+                    true if value.starts_with("--") => return self.equivalent.to_owned(),
                     true => filled = filled.replace(name, value),
                     false if name != value => return self.equivalent.to_owned(),
                     false => {}
@@ -299,6 +300,7 @@ mod tests {
         ] {
             assert!(told(line).contains(advice), "{}", told(line));
         }
+        assert!(!told("wharf job promote --help").contains("promote --help"), "an option is no name");
         assert!(!told("wharf scale web 3 --bogus").contains("as a value"));
         for unrelated in ["wharf frobnicate", "wharf att", "wharf get endpoints", "wharf logs --bogus"] {
             let told = told(unrelated);
