@@ -5,7 +5,7 @@ use std::time::Duration;
 use tests::{Hosts, laptop::Laptop, wait_for};
 
 const ALL: &str = "root@10.77.0.11 root@10.77.0.12 root@10.77.0.13";
-/// Continues as a colleague, who has a key and connections of his own.
+/// Variables that switch a script to a colleague's key and SSH connections.
 const AS_BOB: &str = "HOME=$HOME/bob XDG_RUNTIME_DIR=";
 
 fn rent(count: u8) -> (Hosts, Laptop) {

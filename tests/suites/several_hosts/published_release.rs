@@ -1,4 +1,4 @@
-//! A release from the scripts of the workflow, and a user who has neither root, Rust nor a program for hosts.
+//! Installs a release from the scripts of the workflow, without root, Rust or a local program for hosts.
 
 use std::{fs, process::Command};
 

@@ -101,7 +101,7 @@ impl From<Access> for AccessRole {
     }
 }
 
-/// The start of `wharf context --help`. The order of the settings is that of `connection_target::RULES`.
+/// The start of `wharf context --help`. The order of the settings is that of `cluster_selection::RULES`.
 pub const CONTEXT: &str = "Manage contexts, the clusters that this user works with.
 
 A context contains the server addresses, the CA and an access token of a cluster. Contexts are stored in the \
