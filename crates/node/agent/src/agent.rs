@@ -26,6 +26,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+use super::host::networking::firewalls;
 use crate::{
     async_fd,
     config::Config,
@@ -37,7 +38,7 @@ use crate::{
     error::Error,
     event::{EventSender, LoopEvent},
     history,
-    host::{Host, firewalls, kept_logs},
+    host::{Host, kept_logs},
     images::{copy::Copier, garbage},
     peer_server,
     proxy::ProxyHandle,

@@ -3,7 +3,7 @@
 //! The rules are those of Docker and Kubernetes: `command` replaces the image's entrypoint and drops its cmd, and
 //! `args` replaces its cmd. The environment of the manifest takes precedence over that of wharf, which takes precedence
 //! over that of the image. Defaults are restrictive: no new privileges, eleven capabilities, masked paths, and
-//! nosuid and nodev on all mounts. Each start adds the seccomp profile (`host/access.rs`).
+//! nosuid and nodev on all mounts. Each start adds the seccomp profile (`host/lifecycle/access.rs`).
 
 mod command_values;
 pub(crate) mod entrypoint;

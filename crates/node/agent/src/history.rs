@@ -1,4 +1,4 @@
-//! The task that measures the host and the proxy every ten seconds, for the history in [`crate::host::history`].
+//! The task that measures the host and the proxy every ten seconds, for the history in [`super::host::usage::history`].
 
 mod pressure;
 mod traffic;
@@ -13,12 +13,14 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use self::pressure::{CPU_ROUNDS, FOREIGN_CPU_ROUNDS, MEMORY_ROUNDS, Shortage};
-use self::traffic::ProxyCounts;
+use self::{
+    pressure::{CPU_ROUNDS, FOREIGN_CPU_ROUNDS, MEMORY_ROUNDS, Shortage},
+    traffic::ProxyCounts,
+};
+use super::host::usage::history::key_of;
 use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     event::EventSender,
-    host::history::key_of,
     host::{Host, Meter},
     state::clock::BootTime,
 };

@@ -4,50 +4,15 @@
 //! failures for users. The data for starting a replica's containers stays in memory ([`Sandbox`]) and is computed again
 //! if it is missing.
 
-mod access;
-pub(crate) mod addresses;
-mod adopt;
-mod cdi;
-mod clean;
-mod copy_locks;
-mod devices;
-mod disk_use;
+mod container;
 mod error;
-mod etc;
-mod exits;
-pub(crate) mod firewalls;
-pub(crate) mod freezes;
-mod granted_folders;
-mod guard;
-pub(crate) mod history;
-pub(crate) mod host_folders;
-mod host_network;
-mod host_paths;
 pub(crate) mod kept_logs;
-mod mount_errors;
-pub(crate) mod network_problems;
-mod networking;
-mod nfs;
-mod node;
-mod prepare;
-mod provisional;
+mod lifecycle;
+pub(crate) mod networking;
+mod paths;
 pub(crate) mod puller;
-mod recover;
-mod restriction;
-mod run;
-mod server_ports;
-mod skeleton;
-mod stale_connections;
-mod supplies;
-mod tunnel_keys;
-mod ulimits;
-mod usage;
-mod users;
-mod values;
-mod volume_folders;
-mod volume_owners;
-mod volumes;
-pub(crate) mod zone;
+pub(crate) mod usage;
+pub(crate) mod volumes;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -69,7 +34,7 @@ use supervision::Panicked;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use self::addresses::{OwnAddresses, PeerPaths};
+use self::networking::addresses::{OwnAddresses, PeerPaths};
 use crate::{
     config::Config,
     counters::Counters,
@@ -79,16 +44,14 @@ use crate::{
     },
     tasks::blocking,
 };
-
-pub(crate) use copy_locks::CopyLock;
 pub use error::HostError;
-pub(crate) use exits::{exit_of, unknown_exit};
-use history::History;
-pub(crate) use node::node_info;
+pub(crate) use lifecycle::exits::{exit_of, unknown_exit};
+use networking::{tunnel_keys::TunnelKeys, zone::Names};
 use puller::Puller;
-use tunnel_keys::TunnelKeys;
 pub(crate) use usage::Meter;
-use zone::Names;
+use usage::history::History;
+pub(crate) use usage::node::node_info;
+pub(crate) use volumes::copy_locks::CopyLock;
 
 /// The VXLAN network identifier of the overlay. It is constant, because a host belongs to one cluster only.
 const OVERLAY: u32 = 7_480;
@@ -108,12 +71,12 @@ pub(crate) struct Host {
     pub(crate) images: Store,
     pub(crate) values: Arc<ValueStore>,
     volumes: Arc<VolumeStore>,
-    copy_locks: Arc<copy_locks::CopyLocks>,
-    pub(crate) freezes: Arc<freezes::Freezes>,
+    copy_locks: Arc<volumes::copy_locks::CopyLocks>,
+    pub(crate) freezes: Arc<volumes::freezes::Freezes>,
     /// The work for volumes, as the leader ordered it last.
     pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
     pub(crate) volume_inventory: Arc<Inventory>,
-    pub(crate) provisional: Arc<provisional::Watch>,
+    pub(crate) provisional: Arc<volumes::provisional::Watch>,
     pub(crate) puller: Arc<Puller>,
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
@@ -127,21 +90,21 @@ pub(crate) struct Host {
     /// The ends of the tunnels.
     peers: Arc<Mutex<BTreeMap<NodeId, network::Peer>>>,
     abilities: runtime::Abilities,
-    firewalls: Arc<firewalls::Firewalls>,
+    firewalls: Arc<networking::firewalls::Firewalls>,
     /// The names of the hosts that receive only small packets.
     packet_loss: Arc<Mutex<Vec<String>>>,
-    pub(crate) paths: Arc<Mutex<network_problems::Paths>>,
+    pub(crate) paths: Arc<Mutex<networking::problems::Paths>>,
     /// The results of tests and measurements, for the next heartbeat.
     pub(crate) symptoms: Arc<Mutex<model::Symptoms>>,
     pub(crate) names: Arc<Names>,
     users: Arc<users::MappingPolicy>,
-    restrictions: Arc<restriction::InEffect>,
+    restrictions: Arc<lifecycle::restriction::InEffect>,
     /// The time by which old files are deleted.
     settled_time: Arc<SettledTime>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) history: Arc<History>,
-    service_routes: Arc<Mutex<host_network::ServiceRoutes>>,
-    watched_backends: Arc<Mutex<stale_connections::Watched>>,
+    service_routes: Arc<Mutex<networking::host_network::ServiceRoutes>>,
+    watched_backends: Arc<Mutex<networking::stale_connections::Watched>>,
     state: Arc<Mutex<HostState>>,
 }
 
@@ -154,7 +117,7 @@ struct HostState {
     answered: BTreeSet<ContainerId>,
     /// The last time at which the end of an attempt caused a search for expired logs.
     last_log_sweep: Option<Instant>,
-    server_ports: server_ports::ServerPorts,
+    server_ports: networking::server_ports::ServerPorts,
     /// The virtual addresses of all services since the start. Clients may still know those of deleted ones, and get a
     /// refusal instead of a timeout.
     virtual_addresses: BTreeSet<Ipv4Addr>,
@@ -213,8 +176,8 @@ impl Host {
         for path in [config.logs_dir(), config.netns_dir(), config.replicas_dir()] {
             make_dir(&path)?;
         }
-        skeleton::make(&config.skeleton_dir())?;
-        let users = Arc::new(users::MappingPolicy::find(&config, &runtime));
+        container::skeleton::make(&config.skeleton_dir())?;
+        let users = Arc::new(container::users::MappingPolicy::find(&config, &runtime));
         let images = Store::open(&config.images_dir()).map_err(HostError::Images)?;
         let values = ValueStore::open(&config.data_dir).map_err(HostError::Values)?;
         let volumes = VolumeStore::open(&config.volumes_dir(), &config.volume_marks_dir());
@@ -222,7 +185,7 @@ impl Host {
         let mut network = network::Config::new(&config.network, subnet, config.netns_dir());
         network.pool_size = config.warm_sandboxes;
         network.new_sandboxes = network::NewSandboxes::Closed;
-        let address = addresses::main_address(&config);
+        let address = networking::addresses::main_address(&config);
         // A node of a cluster may get its address after the start.
         let is_reached = !address.is_loopback()
             || config.address.is_none() && config.server == crate::ServerAddress::Joined;
@@ -248,7 +211,7 @@ impl Host {
                 others: BTreeSet::new(),
                 nat: network::Nat::None,
             })),
-            peer_paths: Arc::new(watch::Sender::new(addresses::stored_paths(&config))),
+            peer_paths: Arc::new(watch::Sender::new(networking::addresses::stored_paths(&config))),
             peers: Arc::default(),
             abilities: runtime::abilities(&config.images_dir()),
             config,

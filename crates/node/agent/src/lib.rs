@@ -50,7 +50,7 @@ pub use config::{Config, Registries, ServerAddress};
 pub use error::Error;
 pub use host::{
     HostError,
-    addresses::{host_address, of_interfaces as interface_addresses},
+    networking::addresses::{host_address, of_interfaces as interface_addresses},
 };
 pub use relay::backups::worker::{ARGUMENT as BACKUP_WORKER, run as run_backup_worker};
 pub use session::{EndpointsError, write_servers};

@@ -154,7 +154,7 @@ async fn answer_request(
         Some(Request::GetProxyStatus(v1::open::GetProxyStatus {})) => {
             let mut status = crate::proxy::status(events).await;
             status.default_addresses =
-                crate::host::addresses::of_default_routes().map(|it| it.to_string()).collect();
+                super::host::networking::addresses::of_default_routes().map(|it| it.to_string()).collect();
             Ok(stream.send(Frame::ProxyStatus(status)).await?)
         }
         Some(Request::AccessLog(request)) => {

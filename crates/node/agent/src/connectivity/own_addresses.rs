@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use crate::{
     host::{
         Host,
-        addresses::{OwnAddresses, main_address, of_interfaces},
+        networking::addresses::{OwnAddresses, main_address, of_interfaces},
     },
     tls::HostTls,
 };

@@ -28,7 +28,7 @@ use tokio::{
 use self::choice::{Choice, Test};
 use super::load_balancer::LoadBalancerConfig;
 use crate::{
-    host::{Host, addresses::PeerPaths},
+    host::{Host, networking::addresses::PeerPaths},
     tasks::blocking,
     tls::{HostTls, PEER_PORT},
 };

@@ -13,7 +13,7 @@ use dns_resolver::Sockets;
 use error_chain::chain;
 use supervision::KeptSockets;
 
-use crate::host::zone::Names;
+use crate::host::networking::zone::Names;
 
 const HOST_RESOLVERS: &str = "/etc/resolv.conf";
 /// The pause after a failed attempt to listen.

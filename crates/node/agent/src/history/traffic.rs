@@ -8,7 +8,7 @@ use proto::{
     v1::{self, history_sample::Traffic},
 };
 
-use crate::host::history::{HOST, Key, hash, key_of};
+use crate::host::usage::history::{HOST, Key, hash, key_of};
 
 /// The most counters of routes and revisions that are used. The proxy is not trusted.
 const MAX_COUNTERS: usize = 50_000;

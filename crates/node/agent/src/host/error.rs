@@ -50,7 +50,7 @@ pub(super) enum Failure {
     #[error(transparent)]
     Guard(#[from] GuardError),
     #[error(transparent)]
-    Device(#[from] super::devices::ContainerDeviceError),
+    Device(#[from] super::paths::devices::ContainerDeviceError),
     #[error("cannot check whether the replica can have a user namespace")]
     Users(#[source] runtime::StartError),
     #[error(

@@ -1,4 +1,15 @@
 //! Applies the directory and the load balancer to the network of this host.
+//!
+//! The modules below have the addresses, firewalls, keys and names that go with it.
+
+pub(crate) mod addresses;
+pub(crate) mod firewalls;
+pub(super) mod host_network;
+pub(crate) mod problems;
+pub(super) mod server_ports;
+pub(super) mod stale_connections;
+pub(super) mod tunnel_keys;
+pub(crate) mod zone;
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,10 @@
 //! The resource usage of the whole host.
+//!
+//! The modules below have its capacity, its disks, and the history for charts.
+
+mod disk_use;
+pub(crate) mod history;
+pub(super) mod node;
 
 use std::{
     fs,
@@ -12,10 +18,8 @@ use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Symptoms, Usage, Volum
 use runtime::Runtime;
 use rustix::fs::StatVfsMountFlags;
 
-use super::{
-    Host, Sandbox,
-    disk_use::{lacks_inodes, lacks_space},
-};
+use self::disk_use::{lacks_inodes, lacks_space};
+use super::{Host, Sandbox};
 
 /// Values are rounded down to these steps, so that an idle host reports constant values.
 const CPU_STEP: u64 = 10;

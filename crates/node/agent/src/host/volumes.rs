@@ -1,4 +1,15 @@
 //! The directories of volumes on this host.
+//!
+//! The modules below lock, freeze and fill them.
+
+pub(super) mod copy_locks;
+pub(crate) mod freezes;
+pub(crate) mod host_folders;
+mod nfs;
+mod project_files;
+pub(super) mod provisional;
+mod volume_folders;
+mod volume_owners;
 
 use std::{
     fs::File,
@@ -13,10 +24,12 @@ use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Stage, Temporary, Wri
 
 use super::{
     CopyLock, Host,
-    copy_locks::Access,
     error::Failure,
-    host_folders,
-    volume_owners::{Origin, first_owner},
+    volumes::{
+        copy_locks::Access,
+        host_folders,
+        volume_owners::{Origin, first_owner},
+    },
 };
 use crate::compile::ContainerValues;
 

@@ -12,7 +12,7 @@ use super::{RelayStream, StreamError, ask};
 use crate::{
     counters::of_service,
     event::{EventSender, LoopEvent},
-    host::{Host, network_problems::ProblemKind},
+    host::{Host, networking::problems::ProblemKind},
 };
 
 /// The statistics of the latest attempt of each container.

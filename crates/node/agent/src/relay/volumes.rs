@@ -16,7 +16,7 @@ use volumes::{Compression, Entry, Error, Kind, Stage, Writers};
 
 use super::{RelayStream, StreamError, on_thread};
 use crate::{
-    host::{Host, host_folders},
+    host::{Host, volumes::host_folders},
     images::chunks::Chunks,
 };
 

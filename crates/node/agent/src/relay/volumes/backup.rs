@@ -13,7 +13,7 @@ use model::{CopyId, VolumeKey};
 use runtime::FreezeError;
 use volumes::{Compression, Copying, Destination, LocalVolume, MAX_FREEZE, Temporary, Watched, Writers};
 
-use crate::host::{CopyLock, Host, freezes::Frozen};
+use crate::host::{CopyLock, Host, volumes::freezes::Frozen};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {

@@ -1,0 +1,7 @@
+//! The surroundings of a container: its files in `/etc`, mount points, user ids, limits, configs and secrets.
+
+mod etc;
+pub(super) mod skeleton;
+pub(super) mod ulimits;
+pub(super) mod users;
+mod values;

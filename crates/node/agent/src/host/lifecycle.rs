@@ -1,0 +1,13 @@
+//! The steps of a replica on this host: preparation, start, stop and cleanup, and its adoption by a new agent.
+//!
+//! These modules combine all other parts of `host`, and none of those imports them.
+
+mod access;
+mod adopt;
+pub(super) mod clean;
+pub(super) mod exits;
+mod mount_errors;
+mod prepare;
+mod recover;
+pub(super) mod restriction;
+mod run;

@@ -1,0 +1,108 @@
+//! The files of a revision besides its values: mounts of images, and files that are copied into volumes.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use image::Prepared;
+use model::{Assignment, ContainerSpec, Mount, Name};
+use volumes::{Checkout, Skipped, Supply};
+
+use crate::{
+    compile::ContainerValues,
+    host::{Host, Sandbox, error::Failure},
+};
+
+/// The most files that a note names.
+const MAX_NAMED: usize = 5;
+
+impl Host {
+    /// Adds the files of images to the mounts of a container. The result protects them from garbage collection.
+    pub(crate) fn mounted_images(
+        &self,
+        container: &ContainerSpec,
+        values: &mut ContainerValues,
+    ) -> Result<Vec<Prepared>, Failure> {
+        let mut images = Vec::new();
+        for mount in &container.mounts {
+            let Mount::Image { image, sub_path, target } = mount else { continue };
+            let image = self.prepare_image(container, image)?;
+            let path = image.host_path(sub_path.as_deref().unwrap_or_default());
+            values.mounts.insert(target.clone(), path.map_err(|source| failure(container, target, source))?);
+            images.push(image);
+        }
+        Ok(images)
+    }
+
+    /// Copies the files of a replica into its volumes. Returns notes about those that stay different.
+    pub(crate) fn supply_volumes(
+        &self,
+        assignment: &Assignment,
+        sandbox: &Sandbox,
+    ) -> Result<Vec<String>, Failure> {
+        let (template, mut notes) = (&assignment.template, Vec::new());
+        let all = [".".to_owned()];
+        // The first container gets the files of root.
+        for container in [&template.main].into_iter().chain(&template.sidecars).chain(&template.init) {
+            let Some(startable) = sandbox.containers.get(&container.name) else { continue };
+            for mount in &container.mounts {
+                let Mount::Volume { name, target, sub_path, .. } = mount else { continue };
+                let Some((files, source)) = container.supply_of(mount).zip(startable.files.get(target))
+                else {
+                    continue;
+                };
+                let checkout = match (mount.checkout(), files) {
+                    (Some(stated), _) => Some(Checkout {
+                        id: stated.id.as_ref().map(Name::as_str),
+                        untracked: &stated.untracked,
+                    }),
+                    // Clients of feature level 22 send folders with uploads in this form.
+                    (None, Mount::Image { .. }) => Some(Checkout { id: None, untracked: &all }),
+                    (None, _) => None,
+                };
+                let supply = Supply {
+                    id: &format!("{} {} {target}", assignment.service, container.name),
+                    source,
+                    path: Path::new(sub_path.as_deref().unwrap_or_default()),
+                    first_id: sandbox
+                        .users
+                        .first_id()
+                        .filter(|_| matches!(files, Mount::Values { .. }))
+                        .unwrap_or(0),
+                    user: startable.ids(),
+                    checkout,
+                };
+                let skipped = self.volumes.supply(&self.copy_of(assignment, name)?, supply);
+                let Skipped { not_copied, not_removed } =
+                    skipped.map_err(|source| failure(container, target, source))?;
+                let list = |paths: &[PathBuf]| listed(paths, supply.path, Path::new(target));
+                if let Some(all) = list(&not_copied) {
+                    let remedy = "`wharf cp` replaces files";
+                    notes.push(format!(
+                        "the deploy has not overwritten {all}, which differed in the volume ({remedy})"
+                    ));
+                }
+                notes.extend(
+                    list(&not_removed)
+                        .map(|all| format!("the volume keeps {all}, which the deploy no longer has")),
+                );
+            }
+        }
+        Ok(notes)
+    }
+}
+
+/// Lists paths of a volume as a container sees them, which mounts the part `top` at `target`.
+fn listed(paths: &[PathBuf], top: &Path, target: &Path) -> Option<String> {
+    let shown = |path: &PathBuf| {
+        PathBuf::from_iter(target.iter().chain(path.iter().skip(top.iter().count()))).display().to_string()
+    };
+    let rest = (paths.len() > MAX_NAMED).then(|| format!("and {} more", paths.len() - MAX_NAMED));
+    let all: Vec<String> = paths.iter().take(MAX_NAMED).map(shown).chain(rest).collect();
+    (!all.is_empty()).then(|| all.join(", "))
+}
+
+fn failure(container: &ContainerSpec, target: &str, source: io::Error) -> Failure {
+    Failure::Files { container: container.name.clone(), target: target.to_owned(), source }
+}
