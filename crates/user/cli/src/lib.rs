@@ -53,13 +53,14 @@ pub use crate::{
     },
     signals::Signals,
     verbs::{
-        apply::warn_of,
-        dev::make_healthy,
-        hosts::steps,
-        ui::{
-            publish::{DEMO_PROGRAM, DEMO_REPOSITORY},
-            serve_in_background as serve_dashboard,
+        administration::{
+            hosts::steps,
+            ui::{
+                publish::{DEMO_PROGRAM, DEMO_REPOSITORY},
+                serve_in_background as serve_dashboard,
+            },
         },
+        deploy::{apply::warn_of, dev::make_healthy},
     },
 };
 

@@ -2,7 +2,7 @@
 //!
 //! wharf publishes a port with address translation, without listening on it. So the kernel does not refuse a port that
 //! is in use; the other program would silently stop getting connections. Commands therefore look for such programs and
-//! warn. Servers ask the nodes (`server/src/control/ports.rs`); `wharf dev` checks this machine before it starts a
+//! warn. Servers ask the nodes (`server/src/control/deploys/ports.rs`); `wharf dev` checks this machine before it starts a
 //! server.
 
 use std::{collections::BTreeSet, fmt};

@@ -1,57 +1,16 @@
 //! The commands of the CLI, with one file per command.
 
-mod add;
-pub mod apply;
-mod audit;
-mod authority;
-mod backup;
-mod backups;
-mod cluster;
+mod access;
+pub mod administration;
 pub mod completion;
 mod confirm;
-mod context;
-mod convert;
-mod cp;
-mod delete;
-mod describe;
+mod containers;
+mod data;
+pub mod deploy;
 mod destination;
-pub mod dev;
-mod diff;
-mod dns_records;
-mod edit;
-mod events;
-mod exec;
-mod explain;
-mod get;
-pub mod hosts;
-mod image;
-mod job;
-mod logs;
-mod maintenance;
+pub mod inspect;
 mod man;
-mod members;
-mod modify;
-mod node;
-mod notify;
-mod oidc;
-mod port_forward;
-mod previews;
 mod project;
-mod proxy;
-mod rebalance;
-mod registry;
-mod release;
-mod rollout;
-mod run;
-mod scale;
-pub mod status;
-mod token;
-mod top;
-pub mod ui;
-mod value_set;
-mod version;
-mod volume;
-mod whoami;
 
 use std::process::ExitCode;
 
@@ -76,10 +35,10 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     let global = in_folder.as_ref().unwrap_or(global);
     let is_in_namespace = project::folder::names_objects(&verb) || matches!(verb, Verb::Status(_));
     let code = match verb {
-        Verb::Apply(args) => apply::run(global, args).await?,
-        Verb::Diff(args) => diff::run(global, args).await?,
-        Verb::Convert(args) => convert::run(global, &args)?,
-        Verb::Add { block } => add::run(block)?,
+        Verb::Apply(args) => deploy::apply::run(global, args).await?,
+        Verb::Diff(args) => deploy::diff::run(global, args).await?,
+        Verb::Convert(args) => deploy::convert::run(global, &args)?,
+        Verb::Add { block } => deploy::add::run(block)?,
         Verb::Up(args) => return project::up(global, args).await,
         Verb::Down(args) => project::down(global, args).await?,
         Verb::Compose(args) => return Box::pin(project::compose(global, args)).await,
@@ -89,72 +48,84 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
             list(global, kind, objects).await?
         }
         Verb::Status(format) => {
-            status::run(&mut connect(global).await?, global.named_namespace(), &format.output).await?
+            inspect::status::run(&mut connect(global).await?, global.named_namespace(), &format.output)
+                .await?
         }
-        Verb::Ui(args) => ui::run(global, args).await?,
+        Verb::Ui(args) => administration::ui::run(global, args).await?,
         Verb::Ps(args) => list(global, Kind::Replicas, args.objects).await?,
-        Verb::Top(args) => top::run(&mut connect(global).await?, global, args).await?,
+        Verb::Top(args) => inspect::top::run(&mut connect(global).await?, global, args).await?,
         Verb::Describe(args) => {
-            describe::run(&mut connect_for(global, args.stale.consistency()).await?, global, args).await?
+            inspect::describe::run(&mut connect_for(global, args.stale.consistency()).await?, global, args)
+                .await?
         }
         Verb::Inspect(mut args) => {
             if !args.format.output.is_data() {
                 args.format.output = Output::Json;
             }
-            describe::run(&mut connect_for(global, args.stale.consistency()).await?, global, args).await?
+            inspect::describe::run(&mut connect_for(global, args.stale.consistency()).await?, global, args)
+                .await?
         }
-        Verb::Explain(args) => explain::run(args.field.as_deref())?,
-        Verb::Set(args) => modify::run(&mut connect(global).await?, global, args).await?,
-        Verb::Edit(args) => edit::run(&mut connect(global).await?, global, args).await?,
-        Verb::Delete(args) => delete::run(global, args).await?,
-        Verb::Rm(args) => delete::run(global, args.into()).await?,
-        Verb::Scale(args) => scale::run(global, args).await?,
-        Verb::Logs(args) => logs::run(&mut connect(global).await?, global, args).await?,
-        Verb::Exec(args) => return exec::run(global, args).await,
-        Verb::Run(args) => return run::run(global, args).await,
-        Verb::Job(verb) => job::run(&mut connect(global).await?, global, verb).await?,
-        Verb::Cp(args) => cp::run(&mut connect(global).await?, global, args).await?,
-        Verb::PortForward(args) => port_forward::run(&mut connect(global).await?, global, args).await?,
-        Verb::Restart(args) => rollout::restart(&mut connect(global).await?, global, args).await?,
-        Verb::Rebalance(args) => rebalance::run(global, args).await?,
-        Verb::Wait(args) => rollout::wait_for(&mut connect(global).await?, global, args).await?,
+        Verb::Explain(args) => inspect::explain::run(args.field.as_deref())?,
+        Verb::Set(args) => deploy::modify::run(&mut connect(global).await?, global, args).await?,
+        Verb::Edit(args) => deploy::edit::run(&mut connect(global).await?, global, args).await?,
+        Verb::Delete(args) => deploy::delete::run(global, args).await?,
+        Verb::Rm(args) => deploy::delete::run(global, args.into()).await?,
+        Verb::Scale(args) => deploy::scale::run(global, args).await?,
+        Verb::Logs(args) => inspect::logs::run(&mut connect(global).await?, global, args).await?,
+        Verb::Exec(args) => return containers::exec::run(global, args).await,
+        Verb::Run(args) => return containers::run::run(global, args).await,
+        Verb::Job(verb) => containers::job::run(&mut connect(global).await?, global, verb).await?,
+        Verb::Cp(args) => containers::cp::run(&mut connect(global).await?, global, args).await?,
+        Verb::PortForward(args) => {
+            containers::port_forward::run(&mut connect(global).await?, global, args).await?
+        }
+        Verb::Restart(args) => deploy::rollout::restart(&mut connect(global).await?, global, args).await?,
+        Verb::Rebalance(args) => administration::rebalance::run(global, args).await?,
+        Verb::Wait(args) => deploy::rollout::wait_for(&mut connect(global).await?, global, args).await?,
         Verb::Rollout(args) => {
-            rollout::run(&mut connect_for(global, args.consistency()).await?, global, args).await?
+            deploy::rollout::run(&mut connect_for(global, args.consistency()).await?, global, args).await?
         }
-        Verb::Maintenance(verb) => maintenance::run(&mut connect(global).await?, global, verb).await?,
-        Verb::Proxy(verb) => proxy::run(&mut connect(global).await?, verb).await?,
+        Verb::Maintenance(verb) => {
+            deploy::maintenance::run(&mut connect(global).await?, global, verb).await?
+        }
+        Verb::Proxy(verb) => administration::proxy::run(&mut connect(global).await?, verb).await?,
         Verb::Events(args) => {
-            events::run(&mut connect_for(global, args.stale.consistency()).await?, global, args).await?
+            inspect::events::run(&mut connect_for(global, args.stale.consistency()).await?, global, args)
+                .await?
         }
-        Verb::Audit(args) => audit::run(&connect(global).await?, global, args).await?,
-        Verb::Config(verb) => value_set::run(global, ValueSetKind::Config, verb).await?,
-        Verb::Secret(verb) => value_set::run(global, ValueSetKind::Secret, verb).await?,
-        Verb::Volume(verb) => volume::run(global, verb).await?,
-        Verb::Backup(args) => backups::run(global, args).await?,
-        Verb::Image(args) => image::run(global, args).await?,
-        Verb::Registry(verb) => registry::run(global, verb).await?,
-        Verb::Node(args) => node::run(&mut connect(global).await?, args).await?,
+        Verb::Audit(args) => access::audit::run(&connect(global).await?, global, args).await?,
+        Verb::Config(verb) => deploy::value_set::run(global, ValueSetKind::Config, verb).await?,
+        Verb::Secret(verb) => deploy::value_set::run(global, ValueSetKind::Secret, verb).await?,
+        Verb::Volume(verb) => data::volume::run(global, verb).await?,
+        Verb::Backup(args) => data::backups::run(global, args).await?,
+        Verb::Image(args) => data::image::run(global, args).await?,
+        Verb::Registry(verb) => data::registry::run(global, verb).await?,
+        Verb::Node(args) => administration::node::run(&mut connect(global).await?, args).await?,
         Verb::Drain(mut drain) => {
             drain.wait = true;
-            node::run(&mut connect(global).await?, args::Node::Drain(drain)).await?
+            administration::node::run(&mut connect(global).await?, args::Node::Drain(drain)).await?
         }
-        Verb::Cordon(args) => node::run(&mut connect(global).await?, args::Node::Cordon(args)).await?,
-        Verb::Uncordon(args) => node::run(&mut connect(global).await?, args::Node::Uncordon(args)).await?,
-        Verb::Token(verb) => token::run(global, verb).await?,
-        Verb::Notify(verb) => notify::run(global, verb).await?,
-        Verb::Oidc(verb) => oidc::run(global, verb).await?,
-        Verb::Login => oidc::login(global).await?,
-        Verb::Whoami(format) => whoami::run(&mut connect(global).await?, &format.output).await?,
-        Verb::Context(verb) => context::run(verb)?,
-        Verb::Host(verb) => Box::pin(hosts::run(global, verb)).await?,
-        Verb::Cluster(verb) => cluster::run(global, verb).await?,
+        Verb::Cordon(args) => {
+            administration::node::run(&mut connect(global).await?, args::Node::Cordon(args)).await?
+        }
+        Verb::Uncordon(args) => {
+            administration::node::run(&mut connect(global).await?, args::Node::Uncordon(args)).await?
+        }
+        Verb::Token(verb) => access::token::run(global, verb).await?,
+        Verb::Notify(verb) => administration::notify::run(global, verb).await?,
+        Verb::Oidc(verb) => access::oidc::run(global, verb).await?,
+        Verb::Login => access::oidc::login(global).await?,
+        Verb::Whoami(format) => access::whoami::run(&mut connect(global).await?, &format.output).await?,
+        Verb::Context(verb) => access::context::run(verb)?,
+        Verb::Host(verb) => Box::pin(administration::hosts::run(global, verb)).await?,
+        Verb::Cluster(verb) => administration::cluster::run(global, verb).await?,
         Verb::Schema => {
             print(&format::json(&manifest::schema())?)?;
             Code::Done
         }
         Verb::Completion { shell } => completion::run(shell)?,
         Verb::Man { folder } => man::run(&folder)?,
-        Verb::Version(format) => version::run(global, &format.output).await?,
+        Verb::Version(format) => inspect::version::run(global, &format.output).await?,
         Verb::Server(_)
         | Verb::Agent(_)
         | Verb::Dev(_)
@@ -163,13 +134,14 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         | Verb::Support(_) => return Err(needs_linux()),
     };
     if is_in_namespace {
-        previews::note_expiry_of_arguments(global).await;
+        deploy::previews::note_expiry_of_arguments(global).await;
     }
     Ok(code.into())
 }
 
 async fn list(global: &Global, kind: Kind, objects: SelectedObjects) -> Result<Code, Failure> {
-    get::run(&mut connect_for(global, objects.stale.consistency()).await?, global, kind, objects).await
+    inspect::get::run(&mut connect_for(global, objects.stale.consistency()).await?, global, kind, objects)
+        .await
 }
 
 /// Returns the error for the commands of the crate `linux_commands`, which get here only on other systems than Linux.

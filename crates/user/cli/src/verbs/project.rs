@@ -35,7 +35,7 @@ use client::{
 use model::{Name, Service, ServiceKey, Trigger};
 
 use self::up::Dialect;
-use super::{apply::origin::Origin, convert, previews};
+use super::deploy::{apply::origin::Origin, convert, previews};
 use crate::{
     args::{
         self, ComposeVerb, Global, OptionSource, ProjectFiles,

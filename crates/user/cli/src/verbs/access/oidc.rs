@@ -74,7 +74,7 @@ async fn add(global: &Global, new: NewRule) -> Result<(), Failure> {
     let note = super::token::restriction_note(client, &rule.binding).await?;
     let answer = client.oidc().add_oidc_rule(request).await?.into_inner();
     crate::output::eprint(&note);
-    super::previews::warn_of_patterns(client, &rule.binding).await;
+    crate::verbs::deploy::previews::warn_of_patterns(client, &rule.binding).await;
     say(format_args!("rule {} stored: its jobs get the role {}", rule.name, rule.binding));
     say("the jobs need the variable WHARF_CLUSTER; `wharf oidc cluster` prints its value");
     if let Some(problem) = answer.issuer_problem {

@@ -42,7 +42,7 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
         names => Scope::Namespaces(names.iter().cloned().collect()),
     };
     let guest = match &new.ssh_key {
-        Some(key) => super::hosts::guests::admit(global, key).await?,
+        Some(key) => crate::verbs::administration::hosts::guests::admit(global, key).await?,
         None => Default::default(),
     };
     let request = v1::CreateAccessTokenRequest {
@@ -59,7 +59,7 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
     }
     let note = restriction_note(client, &binding).await?;
     let made = client.cluster().create_access_token(request).await?.into_inner();
-    super::previews::warn_of_patterns(client, &binding).await;
+    crate::verbs::deploy::previews::warn_of_patterns(client, &binding).await;
     eprint(&note);
     if role == model::AccessRole::Deployer {
         eprint("note: a deployer can become root on the nodes; for a CI job, use `--role ci`\n");

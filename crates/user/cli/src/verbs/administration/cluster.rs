@@ -20,7 +20,7 @@ use crate::{
 
 pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
     if matches!(verb, Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_)) {
-        return Err(super::needs_linux());
+        return Err(crate::verbs::needs_linux());
     }
     if let Cluster::Upgrade(args) = verb {
         return Box::pin(super::hosts::upgrade::run(global, args)).await;

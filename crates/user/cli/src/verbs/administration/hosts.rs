@@ -47,7 +47,7 @@ pub async fn run(global: &Global, verb: Host) -> Result<Code, Failure> {
         Host::Relay { server } => {
             relay(&server).await.or_fail(format!("no server answers at {server}")).map(|_| Code::Done)
         }
-        Host::Uninstall | Host::Step => Err(super::needs_linux()),
+        Host::Uninstall | Host::Step => Err(crate::verbs::needs_linux()),
     }
 }
 
@@ -66,7 +66,7 @@ fn approve(plan: &[String], obstacles: Vec<String>, options: &Options) -> Result
     refuse(obstacles)?;
     print(&lines(plan.iter().map(|line| one_line(line))))?;
     if !options.dry_run && !options.yes && stdin().is_terminal() {
-        super::confirm::confirm()?;
+        crate::verbs::confirm::confirm()?;
     }
     Ok(!options.dry_run)
 }

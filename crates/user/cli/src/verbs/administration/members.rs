@@ -14,11 +14,11 @@ use crate::{
 
 const HEADINGS: [&str; 7] = ["NAME", "ID", "ADDRESS", "ROLE", "LEADER", "LEVEL", "WAITING ON"];
 
-pub(super) fn list(seen: &v1::GetClusterResponse, options: &ListOptions) -> Result<List, Failure> {
+pub(crate) fn list(seen: &v1::GetClusterResponse, options: &ListOptions) -> Result<List, Failure> {
     options.list(views::cluster(seen).members, &HEADINGS, row)
 }
 
-pub(super) fn status(seen: &v1::GetClusterResponse) -> String {
+pub(crate) fn status(seen: &v1::GetClusterResponse) -> String {
     let view = views::cluster(seen);
     let cluster = &view.cluster;
     if seen.server.is_none() {

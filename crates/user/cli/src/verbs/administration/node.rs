@@ -105,7 +105,7 @@ async fn remove(
     Ok(Code::Done)
 }
 
-pub(super) async fn drain(client: &mut Client, drain: args::Drain) -> Result<Code, Failure> {
+pub(crate) async fn drain(client: &mut Client, drain: args::Drain) -> Result<Code, Failure> {
     let args::Drain { nodes, deadline, reason, wait, timeout, .. } = drain;
     let within_ms = deadline.map(|deadline| deadline.as_millis() as u64);
     let change = Change::Drain(Drain { within_ms, reason });

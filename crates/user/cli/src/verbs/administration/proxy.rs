@@ -13,12 +13,13 @@ use client::{
 use model::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, ProxySettings, SecretText, UpdateServer};
 use proto::v1;
 
-use super::{apply::warn_of, dns_records};
+use super::dns_records;
 use crate::{
     args::{AddZone, ConfigureProxy, Output, Proxy, ProxyDns, ProxySetting},
     credentials::key_files::read_text,
     exit::{Code, Failure},
     output::{eprint, print, table::Table},
+    verbs::deploy::apply::warn_of,
 };
 
 pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {

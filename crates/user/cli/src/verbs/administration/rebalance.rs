@@ -32,7 +32,7 @@ use crate::{
 
 /// The move of one slot to another node.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Move {
+pub(crate) struct Move {
     #[serde(skip)]
     service: ServiceKey,
     /// The service.

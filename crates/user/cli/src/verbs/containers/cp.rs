@@ -3,7 +3,7 @@
 //! The agent packs and unpacks it inside the container. Each request also has a command with the same effect, which
 //! older agents run instead.
 
-pub(super) mod archive;
+pub(crate) mod archive;
 
 use std::{
     collections::BTreeSet,
@@ -79,7 +79,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Cp) -> Result
     Ok(Code::Done)
 }
 
-pub(super) struct Container {
+pub(crate) struct Container {
     start: v1::ExecStart,
 }
 
@@ -97,7 +97,7 @@ impl Ended {
 
 impl Container {
     /// Selects a container. A service with several replicas is ambiguous.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         client: &mut Client,
         global: &Global,
         target: Target,
@@ -133,7 +133,7 @@ impl Container {
     }
 
     /// Returns the container in which a command would run.
-    pub(super) fn of_command(start: &v1::ExecStart) -> Container {
+    pub(crate) fn of_command(start: &v1::ExecStart) -> Container {
         Container { start: v1::ExecStart { tty: false, attach: false, ..start.clone() } }
     }
 
@@ -152,7 +152,7 @@ impl Container {
         Ok(exec_stream::open(client, proto::exec::first(start, settings)).await?)
     }
 
-    pub(super) async fn copy_out(&self, client: &mut Client, path: &str, to: PathBuf) -> Result<(), Failure> {
+    pub(crate) async fn copy_out(&self, client: &mut Client, path: &str, to: PathBuf) -> Result<(), Failure> {
         // Only a folder can get the content of a folder.
         let is_created = split(path).1 == "." && !to.exists();
         if is_created {
@@ -171,7 +171,7 @@ impl Container {
     }
 
     /// Passes a tar archive of a file or folder to `read`, and returns its result.
-    pub(super) async fn read_archive<T: Send + 'static>(
+    pub(crate) async fn read_archive<T: Send + 'static>(
         &self,
         client: &mut Client,
         path: &str,
@@ -189,7 +189,7 @@ impl Container {
         Ok(result)
     }
 
-    pub(super) async fn is_folder(&self, client: &mut Client, path: &str) -> Result<bool, Failure> {
+    pub(crate) async fn is_folder(&self, client: &mut Client, path: &str) -> Result<bool, Failure> {
         let test = self.exec(client, Operation::TestDirectory(path.to_owned())).await?;
         match finish(test.output, None).await? {
             Ended { code: 1, .. } => Ok(false),
@@ -197,7 +197,7 @@ impl Container {
         }
     }
 
-    pub(super) async fn copy_in(&self, client: &mut Client, from: &Path, path: &str) -> Result<(), Failure> {
+    pub(crate) async fn copy_in(&self, client: &mut Client, from: &Path, path: &str) -> Result<(), Failure> {
         std::fs::symlink_metadata(from).or_cannot("read", from)?;
         let Renamed { folder, name } = rename(Path::new(path), self.is_folder(client, path).await?)?;
         let own_name = match names_content(from) {
@@ -228,7 +228,7 @@ impl Container {
     }
 
     /// Unpacks the tar archive of the standard input in a folder.
-    pub(super) async fn unpack_input(&self, client: &mut Client, folder: &str) -> Result<(), Failure> {
+    pub(crate) async fn unpack_input(&self, client: &mut Client, folder: &str) -> Result<(), Failure> {
         let ExecStream { input, output } = self.exec(client, Operation::Unpack(folder.to_owned())).await?;
         let sender = input.clone();
         tokio::spawn(async move { sender.send_all(tokio::io::stdin()).await });

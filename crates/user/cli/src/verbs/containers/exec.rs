@@ -44,7 +44,7 @@ pub(super) fn not_run(failure: Failure) -> Failure {
     }
 }
 
-pub(super) fn check_terminal(tty: bool) -> Result<(), Failure> {
+pub(crate) fn check_terminal(tty: bool) -> Result<(), Failure> {
     if tty && !std::io::stdin().is_terminal() {
         let failure = Failure::new("--tty requires a terminal as standard input");
         return Err(failure.help("omit --tty (-t)"));
@@ -68,7 +68,7 @@ async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Resu
 }
 
 /// Starts a command, connects it with the standard streams of this program, and returns its exit code.
-pub(super) async fn connect_streams(
+pub(crate) async fn connect_streams(
     client: &mut Client,
     key: ServiceKey,
     start: v1::ExecStart,
@@ -79,7 +79,7 @@ pub(super) async fn connect_streams(
     forward(&mut stream, tty, interactive).await
 }
 
-pub(super) async fn open(
+pub(crate) async fn open(
     client: &mut Client,
     key: ServiceKey,
     start: v1::ExecStart,
@@ -99,7 +99,7 @@ pub(super) async fn open(
 }
 
 /// Connects a started command with the standard streams of this program, and returns its exit code.
-pub(super) async fn forward(
+pub(crate) async fn forward(
     stream: &mut ExecStream,
     tty: bool,
     interactive: bool,
@@ -125,7 +125,7 @@ pub(super) async fn forward(
 }
 
 /// Returns the entries `NAME=VALUE` for the variables of `--env`.
-pub(super) fn environment(variables: &[args::Variable]) -> Result<Vec<String>, Failure> {
+pub(crate) fn environment(variables: &[args::Variable]) -> Result<Vec<String>, Failure> {
     let mut env = Vec::new();
     for args::Variable { name, value } in variables {
         let value = match value {
@@ -138,7 +138,7 @@ pub(super) fn environment(variables: &[args::Variable]) -> Result<Vec<String>, F
 }
 
 /// Returns the value of a variable in this program's environment; `None` if it is not set.
-pub(super) fn local_value(name: &str) -> Result<Option<String>, Failure> {
+pub(crate) fn local_value(name: &str) -> Result<Option<String>, Failure> {
     match std::env::var(name) {
         Ok(value) => Ok(Some(value)),
         Err(VarError::NotPresent) => Ok(None),
@@ -151,7 +151,7 @@ pub(super) fn local_value(name: &str) -> Result<Option<String>, Failure> {
 }
 
 /// Copies the output of a command to `stdout` and to standard error. Returns its exit code.
-pub(super) async fn receive_output(
+pub(crate) async fn receive_output(
     output: &mut tonic::Streaming<v1::ExecOutput>,
     mut stdout: impl Write,
 ) -> Result<u8, Failure> {

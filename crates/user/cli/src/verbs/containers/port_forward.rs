@@ -18,12 +18,12 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::apply::warn_of;
 use crate::{
     args::{ForwardedPort, Global, PortForward},
     exit::{Code, Failure, OrFail as _},
     lookup,
     output::{report, say},
+    verbs::deploy::apply::warn_of,
 };
 
 /// An unused port refuses a connection at once. A published one can hold it until a replica is ready.

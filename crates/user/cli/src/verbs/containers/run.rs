@@ -4,8 +4,8 @@
 //! `--from`. It waits until this program adds the command as `wharf exec` does, and ends with that command or its
 //! connection. The cluster also ends a run to which nobody attaches, so nothing stays behind if this program is killed.
 
-pub(super) mod binds;
-pub(super) mod start;
+pub(crate) mod binds;
+pub(crate) mod start;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -24,7 +24,7 @@ use serde_json::json;
 use tokio::{signal::unix::SignalKind, sync::watch, time::timeout};
 
 use self::binds::Bind;
-use super::{apply, cp, exec};
+use super::{cp, exec};
 use crate::{
     args::{self, Global},
     connect::connect,
@@ -32,6 +32,7 @@ use crate::{
     lookup,
     output::report,
     signals::{self, Endings},
+    verbs::deploy::apply,
 };
 
 /// How long the removal of a run may delay the exit.
@@ -47,7 +48,7 @@ enum Created {
 }
 
 /// A command with the container in which it runs.
-pub(super) struct Attached {
+pub(crate) struct Attached {
     pub source: Source,
     pub command: Vec<String>,
     pub settings: v1::ExecSettings,
@@ -58,7 +59,7 @@ pub(super) struct Attached {
     pub forwards_signals: bool,
 }
 
-pub(super) enum Source {
+pub(crate) enum Source {
     Service(ServiceKey),
     /// A job with [`Trigger::Attach`], and its declarations.
     Job(ServiceKey, Vec<Declaration>),
@@ -86,7 +87,7 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
     attach(client, wanted).await.map_err(exec::not_run)
 }
 
-pub(super) async fn attach(client: &mut Client, wanted: Attached) -> Result<ExitCode, Failure> {
+pub(crate) async fn attach(client: &mut Client, wanted: Attached) -> Result<ExitCode, Failure> {
     let mut signals = Endings::listen()?;
     let mut created = Created::Nothing;
     let receiver = watch::Sender::new(None);
@@ -167,7 +168,7 @@ async fn run_attached(
 }
 
 /// Names the volumes that a run lacks. As under Docker, it is no surprise for anonymous ones.
-pub(super) fn warn_of_own_volumes(key: &ServiceKey, spec: &ServiceSpec) {
+pub(crate) fn warn_of_own_volumes(key: &ServiceKey, spec: &ServiceSpec) {
     for mount in &spec.template.main.mounts {
         if let Mount::Volume { name, target, shared: false, .. } = mount
             && !is_anonymous(name)
@@ -236,7 +237,7 @@ fn temporary_job(namespace: &Name, args: &args::Run) -> Result<Source, Failure> 
     Ok(Source::Job(key, manifests.objects))
 }
 
-pub(super) async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
+pub(crate) async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
     let request: v1::ApplyRequest = job.iter().collect();
     let results = client.apply(request).await?.into_inner().results;
     // A server of an earlier version stores a service without replicas instead.

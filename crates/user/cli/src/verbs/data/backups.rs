@@ -77,7 +77,7 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             let sources = subjects(client, global, &names).await?;
             let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
             if in_place && !dry_run {
-                super::confirm::confirm_deletion(
+                crate::verbs::confirm::confirm_deletion(
                     consent,
                     "volume",
                     targets.iter().map(|target| label(target)),
@@ -104,7 +104,7 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             say("no restore of these volumes is pending now");
         }
         BackupVerb::Rm { ids, consent } => {
-            super::confirm::confirm_deletion(consent, "backup", &ids)?;
+            crate::verbs::confirm::confirm_deletion(consent, "backup", &ids)?;
             change(client, Change::Remove(v1::BackupIds { ids, may_be_full: false })).await?;
             say("deleted; the space is free within two days");
         }

@@ -15,7 +15,7 @@ use crate::{
     },
     exit::{Code, Failure, OrFail as _},
     output::say,
-    verbs::apply::warn_of,
+    verbs::deploy::apply::warn_of,
 };
 
 /// The limit of servers.

@@ -2,7 +2,7 @@
 
 mod archive;
 mod copies;
-pub(super) mod files;
+pub(crate) mod files;
 mod import;
 mod moves;
 mod preparation;
@@ -20,7 +20,7 @@ use crate::{
     exit::{Code, Failure},
     verbs::confirm::confirm_deletion,
 };
-pub(super) use copies::{Data, remove_deleted, remove_volume};
+pub(crate) use copies::{Data, remove_deleted, remove_volume};
 use show::{show_details, show_list};
 
 pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {

@@ -26,8 +26,8 @@ macro_rules! content {
     ($block:literal: $($file:literal),+) => {
         Content {
             folder: concat!("blocks/", $block),
-            files: &[$(($file, include_str!(concat!("../../../../../deploy/blocks/", $block, "/", $file)))),+],
-            usage: include_str!(concat!("../../../../../deploy/blocks/", $block, ".txt")),
+            files: &[$(($file, include_str!(concat!("../../../../../../deploy/blocks/", $block, "/", $file)))),+],
+            usage: include_str!(concat!("../../../../../../deploy/blocks/", $block, ".txt")),
         }
     };
 }

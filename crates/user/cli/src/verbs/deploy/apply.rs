@@ -28,6 +28,7 @@ use model::ServiceKey;
 use owo_colors::OwoColorize;
 use proto::v1;
 
+use super::{previews, release};
 use crate::{
     args::{self, Global, ManifestFiles, Waiting},
     connect::connect,
@@ -38,8 +39,6 @@ use crate::{
         plan::{self, Detail},
         ports, report, say,
     },
-    verbs::previews,
-    verbs::release,
     wait::{self, WaitTarget},
 };
 

@@ -14,6 +14,7 @@ use manifest::Manifests;
 use model::{Declaration, Kind, ObjectKey, ServiceKey};
 use proto::v1;
 
+use super::apply::{self, origin::Origin};
 use crate::{
     args::{
         self, Global, leading_kind,
@@ -25,7 +26,6 @@ use crate::{
     lookup::{self, Named},
     manifests::{self, subfolders},
     output::{plan::noun, say},
-    verbs::apply::{self, origin::Origin},
     wait::{self, WaitTarget},
 };
 
@@ -45,7 +45,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
 }
 
 /// Deletes the objects that the arguments name, and those of the manifests.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     global: &Global,
     args: args::Delete,
     manifests: Manifests,

@@ -2,6 +2,7 @@
 //!
 //! Differences are not a failure: the exit code is 0, unless `--exit-code` is given.
 
+use super::apply::{self, Ownership};
 use crate::{
     args::{self, Global},
     connect::connect,
@@ -12,7 +13,6 @@ use crate::{
         plan::{self, Detail},
         print,
     },
-    verbs::apply::{self, Ownership},
 };
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {

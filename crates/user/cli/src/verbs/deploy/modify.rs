@@ -87,7 +87,7 @@ pub fn starting_point(found: &ServiceView) -> String {
 }
 
 /// Applies a changed copy of a service or job, and waits if requested.
-pub(super) async fn change(
+pub(crate) async fn change(
     client: &mut Client,
     service: &Service,
     expected: Expected,

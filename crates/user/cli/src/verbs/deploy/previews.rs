@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// States which of the namespaces expire, once in each run of the program.
-pub(super) async fn note_expiry(client: &mut Client, used: BTreeSet<Name>) {
+pub(crate) async fn note_expiry(client: &mut Client, used: BTreeSet<Name>) {
     static NOTED: Mutex<BTreeSet<Name>> = Mutex::new(BTreeSet::new());
     for name in used.iter().filter(|name| NOTED.lock().is_ok_and(|mut noted| noted.insert((*name).clone()))) {
         if let Some(note) = namespaces::expiry_note(client, name).await {
@@ -25,7 +25,7 @@ pub(super) async fn note_expiry(client: &mut Client, used: BTreeSet<Name>) {
 }
 
 /// Like [`note_expiry`], for the namespaces in the arguments of a command.
-pub(super) async fn note_expiry_of_arguments(global: &Global) {
+pub(crate) async fn note_expiry_of_arguments(global: &Global) {
     let named = global.operands.words.iter().filter_map(|word| Name::new(word.split_once('/')?.0).ok());
     let used: BTreeSet<Name> =
         named.chain([global.namespace.clone()]).filter(|it| it.as_str().contains('-')).collect();
@@ -39,7 +39,7 @@ pub(super) async fn note_expiry_of_arguments(global: &Global) {
 }
 
 /// Warns of patterns in the scope of a role that can deploy, if their namespaces would not be previews.
-pub(super) async fn warn_of_patterns(client: &mut Client, binding: &model::RoleBinding) {
+pub(crate) async fn warn_of_patterns(client: &mut Client, binding: &model::RoleBinding) {
     let Scope::Namespaces(patterns) = &binding.scope else { return };
     if binding.role == model::AccessRole::Viewer || !patterns.has_wildcard() {
         return;

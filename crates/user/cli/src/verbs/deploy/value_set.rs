@@ -19,7 +19,7 @@ use proto::v1;
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::{apply, get};
+use super::apply;
 use crate::{
     args::{Global, Selector, SetValues, ValueSet, target::Target},
     connect::connect,
@@ -27,6 +27,7 @@ use crate::{
     exit::{Code, Failure, OrFail as _},
     manifests::{read_limited, value_folder},
     output::{eprint, notices, plan, print, print_raw, say},
+    verbs::inspect::get,
     wait,
 };
 

@@ -14,7 +14,6 @@ use client::{
 use model::Caller;
 use serde_json::Value as Json;
 
-use super::apply::warn_of;
 use crate::{
     args::{
         self, CallerArg, DescribeTarget, Global, Output,
@@ -23,6 +22,7 @@ use crate::{
     exit::{Code, Failure},
     lookup::{self, Named},
     output::{clock::Clock, describe, eprint, notices, print},
+    verbs::deploy::apply::warn_of,
 };
 
 /// The maximum number of events to show.

@@ -83,14 +83,14 @@ async fn watch(client: &mut Client, query: &StatusQuery, options: &ListOptions) 
 
 /// Returns the events in `newest` that were not shown. Each status contains only the most recent events. If they do not
 /// overlap with those shown, all of them are new.
-pub(super) fn unseen<'a>(shown: &[EventView], newest: &'a [EventView]) -> &'a [EventView] {
+pub(crate) fn unseen<'a>(shown: &[EventView], newest: &'a [EventView]) -> &'a [EventView] {
     let known = |overlap: &usize| shown.ends_with(&newest[..*overlap]);
     let overlap = (0..=newest.len().min(shown.len())).rev().find(known).unwrap_or(0);
     &newest[overlap..]
 }
 
 /// Formats an event as a line. While watching there are no table columns, because the width of later events is unknown.
-pub(super) fn line(event: &EventView, clock: &Clock, output: &Output) -> String {
+pub(crate) fn line(event: &EventView, clock: &Clock, output: &Output) -> String {
     let text =
         || lines([format!("{}  {}  {}", clock.time(event.at), or_dash(event.service.as_ref()), event.what)]);
     output.stream_item(&views::event(event)).unwrap_or_else(text)

@@ -20,7 +20,7 @@ use crate::{
     manifests::Input,
     output::{eprint, say},
     signals::Signals,
-    verbs::{apply::Deployed, logs},
+    verbs::{deploy::apply::Deployed, inspect::logs},
 };
 
 pub(super) async fn up(

@@ -19,7 +19,7 @@ use crate::{
     lookup,
     manifests::projects,
     output::be_quiet,
-    verbs::exec,
+    verbs::containers::exec,
 };
 
 pub(super) async fn exec(mut project: Project, args: grammar::Exec) -> Result<ExitCode, Failure> {

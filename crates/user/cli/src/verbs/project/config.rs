@@ -10,7 +10,7 @@ use crate::{
     exit::{Code, Failure, OrFail as _},
     manifests,
     output::{format, print},
-    verbs::convert,
+    verbs::deploy::convert,
 };
 
 pub(super) fn run(global: &Global, args: Config) -> Result<Code, Failure> {

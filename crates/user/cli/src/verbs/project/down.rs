@@ -31,11 +31,15 @@ use crate::{
     manifests::{self, Dependencies, Input, projects},
     output::{plan::kept_volume, report, say},
     verbs::{
-        apply::{self, Deployed, deployed::is_anonymous_of, origin::Origin},
         confirm::confirm_deletion,
-        delete,
-        image::push::name_in_cluster,
-        volume::{self, Data},
+        data::{
+            image::push::name_in_cluster,
+            volume::{self, Data},
+        },
+        deploy::{
+            apply::{self, Deployed, deployed::is_anonymous_of, origin::Origin},
+            delete,
+        },
     },
     wait::{self, WaitTarget},
 };

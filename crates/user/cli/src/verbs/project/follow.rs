@@ -13,7 +13,10 @@ use crate::{
         clock::{self, Clock},
         print, say,
     },
-    verbs::{apply::warn_of, events, logs},
+    verbs::{
+        deploy::apply::warn_of,
+        inspect::{events, logs},
+    },
 };
 
 /// The most events that a server returns.

@@ -15,8 +15,8 @@ use crate::{
     manifests::{self, Dependencies, Input},
     output::say,
     verbs::{
-        apply::{Deployed, warn_of},
-        image::{self, build},
+        data::image::{self, build},
+        deploy::apply::{Deployed, warn_of},
     },
 };
 

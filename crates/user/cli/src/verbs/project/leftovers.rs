@@ -11,7 +11,7 @@ use proto::v1;
 use super::follow;
 use crate::{
     exit::{Failure, OrFail as _},
-    verbs::job,
+    verbs::containers::job,
 };
 
 /// The annotation of a copied config or secret, with the name of its job.

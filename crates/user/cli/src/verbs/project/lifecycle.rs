@@ -27,7 +27,10 @@ use crate::{
     exit::{Code, Failure},
     lookup,
     output::{eprint, plan::folder_data, progress::Progress, say},
-    verbs::{apply::warn_of, job, rollout},
+    verbs::{
+        containers::job,
+        deploy::{apply::warn_of, rollout},
+    },
     wait::{self, Driver, WaitTarget},
 };
 

@@ -32,7 +32,7 @@ use crate::{
         records::Format,
         tables::{self, Width},
     },
-    verbs::{self, apply::origin::Origin, top},
+    verbs::{self, deploy::apply::origin::Origin, inspect::top},
 };
 
 pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, Failure> {

@@ -20,8 +20,8 @@ use crate::{
     exit::{Failure, OrFail as _},
     manifests::{self, Dependencies, Input},
     verbs::{
-        apply::{local_data::shown, warn_of},
-        cp::Container,
+        containers::cp::Container,
+        deploy::apply::{local_data::shown, warn_of},
     },
 };
 

@@ -40,8 +40,11 @@ use crate::{
     manifests::{self, Dependencies, Input},
     output::{be_quiet, print, report},
     verbs::{
-        apply, exec, job,
-        run::{self, Attached, Source, binds::Bind},
+        containers::{
+            exec, job,
+            run::{self, Attached, Source, binds::Bind},
+        },
+        deploy::apply,
     },
 };
 

@@ -9,7 +9,7 @@ use crate::{
         target::Target,
     },
     exit::{Code, Failure, OrFail as _},
-    verbs::cp::{self, Container},
+    verbs::containers::cp::{self, Container},
 };
 
 pub(super) async fn cp(mut project: Project, args: grammar::Cp) -> Result<Code, Failure> {

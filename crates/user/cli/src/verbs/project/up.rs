@@ -25,9 +25,11 @@ use crate::{
     manifests::{self, Dependencies, Input, projects},
     output::{eprint, say},
     verbs::{
-        apply::{self, Deployed, Ownership, warn_of},
         confirm::confirm_deletion,
-        scale,
+        deploy::{
+            apply::{self, Deployed, Ownership, warn_of},
+            scale,
+        },
     },
 };
 

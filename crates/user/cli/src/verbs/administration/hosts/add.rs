@@ -36,7 +36,7 @@ use crate::{
     contexts::{Context, Contexts},
     exit::{Code, Failure},
     output::say,
-    verbs::apply::warn_of,
+    verbs::deploy::apply::warn_of,
 };
 
 /// The most present hosts that are examined in search of further servers.

@@ -8,7 +8,7 @@ use model::NodeReadiness;
 use proto::v1;
 
 use super::cluster::{Cluster, Member, Members, Server};
-use crate::{args, exit::Failure, verbs::node};
+use crate::{args, exit::Failure, verbs::administration::node};
 
 /// Returns the reasons why the cluster would lose data or its quorum.
 pub(super) async fn obstacles(

@@ -24,7 +24,7 @@ use crate::{
     args::{self, Global, hosts::Options},
     exit::{Code, Failure},
     output::say,
-    verbs::node,
+    verbs::administration::node,
 };
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);

@@ -23,7 +23,7 @@ use crate::{
     contexts::{self, Contexts},
     exit::{Code, Failure, OrFail as _},
     output::say,
-    verbs::{backup, ui},
+    verbs::administration::{backup, ui},
 };
 
 /// The time for which a host has to be healthy, with the same processes.

@@ -21,7 +21,7 @@ use crate::{
     args::{CLUSTER_VARIABLE, Publish, Waiting},
     exit::{Code, Failure, OrFail as _},
     output::{print, say},
-    verbs::{
+    verbs::deploy::{
         apply::{self, Expected},
         modify,
     },

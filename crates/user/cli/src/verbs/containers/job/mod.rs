@@ -14,13 +14,13 @@ use client::{
 use model::{Mode, RunNumber, RunResult, ServiceKey, ServiceSpec, Trigger};
 use proto::{reason::reason, v1};
 
-use super::modify;
 use crate::{
     args::{Global, Job, Waiting},
     exit::{Code, Failure, OrFail as _},
     lookup,
     output::{eprint, say},
     signals::Signals,
+    verbs::deploy::modify,
 };
 
 pub async fn run(client: &mut Client, global: &Global, verb: Job) -> Result<Code, Failure> {
@@ -47,11 +47,11 @@ pub async fn run(client: &mut Client, global: &Global, verb: Job) -> Result<Code
 }
 
 /// Returns the idempotency key for the start of a run.
-pub(super) fn random_key() -> Result<u64, Failure> {
+pub(crate) fn random_key() -> Result<u64, Failure> {
     getrandom::u64().or_fail("cannot generate a random key for the run")
 }
 
-pub(super) async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
+pub(crate) async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
     let request = v1::StartRunRequest { service: Some(job.into()), key: random_key()?, attached: false };
     match client.start_run(request).await {
         Err(status) if is_transient(&status) => Err(Failure::from(status)

@@ -13,7 +13,7 @@ use proto::v1::exec_input::Input;
 
 use crate::{
     exit::{Failure, OrFail as _},
-    verbs::{apply::warn_of, cp::Container},
+    verbs::{containers::cp::Container, deploy::apply::warn_of},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use crate::{
     credentials::key_files::read_text,
     exit::{Failure, OrFail as _},
     output::{report, say},
-    verbs::apply::warn_of,
+    verbs::deploy::apply::warn_of,
 };
 
 /// `request` has the options, and lacks its change.

@@ -19,7 +19,7 @@ use crate::{
         clock::{self, Clock},
         eprint, print,
     },
-    verbs::{apply::warn_of, confirm::confirm},
+    verbs::{confirm::confirm, deploy::apply::warn_of},
     wait::{WaitTarget, for_replicas},
 };
 

@@ -15,7 +15,7 @@ use crate::{
     args::ListOptions,
     exit::{Failure, OrFail as _},
     output::{format::List, table::Table},
-    verbs::cp::archive::Chunks,
+    verbs::containers::cp::archive::Chunks,
 };
 
 /// The files of a volume: the present ones, or those in a backup.

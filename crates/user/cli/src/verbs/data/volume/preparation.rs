@@ -11,7 +11,7 @@ use proto::v1::{self, ReplicaSelector, replica_selector::Replica};
 
 use crate::{
     exit::{Failure, OrFail as _},
-    verbs::exec,
+    verbs::containers::exec,
 };
 
 /// Runs a shell command in the container that uses the volume. Fails unless the command succeeds.

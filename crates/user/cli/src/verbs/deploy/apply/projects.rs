@@ -27,7 +27,7 @@ use crate::{
     exit::{Code, Failure},
     manifests::Input,
     output::eprint,
-    verbs::image::build,
+    verbs::data::image::build,
     wait::WaitTarget,
 };
 
@@ -161,7 +161,7 @@ async fn adapt(
 ) -> Result<(Ownership, Vec<String>), Failure> {
     input.check_obstacles()?;
     if ownership.is_atomic {
-        crate::verbs::release::require_support(client).await?;
+        crate::verbs::deploy::release::require_support(client).await?;
     }
     let deployed = Deployed::read(client, &input.projects).await?;
     let (mut ownership, mut warnings) =

@@ -17,12 +17,13 @@ use client::{
 };
 use model::{JobSpec, Name, Trigger, ValueSetKind};
 
-use super::{events, volume};
+use super::events;
 use crate::{
     args::{Events, Global, Kind, ListOptions, SelectedObjects, Selector, Volume, target::Target},
     exit::{Code, Failure},
     lookup,
     output::{clock::Clock, eprint, format::List, notices, print},
+    verbs::data::volume,
 };
 use kinds::Lister;
 use screen::Screen;

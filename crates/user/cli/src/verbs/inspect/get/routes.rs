@@ -14,7 +14,7 @@ use crate::{
     args::{Global, SelectedObjects, Stale, target::read_service},
     exit::{Code, Failure},
     output::{clock::Clock, eprint, notices, print},
-    verbs::apply::warn_of,
+    verbs::deploy::apply::warn_of,
 };
 
 /// Servers do not announce changes of proxies, so `--watch` asks again at this interval.
