@@ -4,7 +4,7 @@
 //! - Any other name means the digest that the ready nodes have under it. If nodes have different platforms of one index,
 //!   it means that index (`platforms`). If they differ otherwise, the name is ambiguous and refused.
 //! - A name that no node has is refused. The server then has a node look it up in its registry, and repeats the request
-//!   with the digest (`server/src/control/registries.rs`). So images in the cluster take precedence over registries.
+//!   with the digest (`server/src/control/images/registries.rs`). So images in the cluster take precedence over registries.
 //! - With [`ImagePolicy::Missing`], a name also means the image that the namespace has pulled, or that a service has.
 //!
 //! A new leader has no reports yet, and the first node that reports may have an outdated image. Until every node that

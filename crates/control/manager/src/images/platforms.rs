@@ -1,7 +1,7 @@
 //! Finds the platforms of the images in a declaration.
 //!
 //! A pushed image has those of its push, and a loaded one those of the nodes that it was loaded on. For an image of a
-//! registry, the server adds them to the declaration (`server/src/control/platforms.rs`). A service never forgets the
+//! registry, the server adds them to the declaration (`server/src/control/deploys/platforms.rs`). A service never forgets the
 //! platforms of a digest, so an unreachable node or registry changes nothing.
 
 use std::collections::BTreeSet;

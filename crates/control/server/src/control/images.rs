@@ -2,6 +2,12 @@
 //!
 //! A load or a removal is answered only after the leader has seen it in the nodes' reports and has replicated the
 //! names. So a following apply uses the new image, also after a change of leader.
+//!
+//! The modules below pull images, list the pushed ones, and ask outside registries.
+
+mod pull;
+pub(super) mod pushed;
+pub(super) mod registries;
 
 use std::time::Duration;
 
@@ -11,10 +17,8 @@ use proto::v1::{self, load_image_request::Part, open, relay_frame::Frame};
 use tokio::{sync::mpsc, time::timeout};
 use tonic::{Status, Streaming};
 
-use super::{
-    Control,
-    pushed::{self, ImageServices, RemovalCheck},
-};
+use self::pushed::{ImageServices, RemovalCheck};
+use super::Control;
 use crate::{
     access::Authorized,
     agents::relay::{Relay, Relays},

@@ -4,38 +4,18 @@
 //! This file authorizes each call and records writes in the audit log, through [`Authorizer`]. The other files
 //! implement the calls, one kind each.
 
-mod backups;
-mod chosen;
-mod clear_namespace;
-mod exec;
-mod facts;
+mod containers;
+mod data;
+mod deploys;
 mod grants;
-mod history;
-mod host_loss;
 mod images;
-mod logs;
-mod measure;
-mod measure_routes;
-mod namespaces;
 mod nodes;
-mod overview;
-mod platforms;
-mod ports;
-mod pull;
-mod pushed;
-mod read;
+mod queries;
 mod rebalance;
-mod registries;
-mod routes;
-mod runs;
-mod traffic;
-mod value_sets;
-mod volumes;
-mod write;
 
 pub(crate) use images::on_node;
-pub(crate) use pushed::release_image;
-pub(crate) use registries::login_for;
+pub(crate) use images::pushed::release_image;
+pub(crate) use images::registries::login_for;
 
 use std::pin::Pin;
 
@@ -57,7 +37,7 @@ pub(crate) struct Control {
     authorizer: Authorizer,
     /// The id of this server; `None` if it is the only one.
     own: Option<MemberId>,
-    answers: registries::Answers,
+    answers: images::registries::Answers,
     finder: crate::problem_finder::Finder,
     backups: crate::leader::backups::Running,
 }

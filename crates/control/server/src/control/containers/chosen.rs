@@ -10,8 +10,8 @@ use tonic::Status;
 
 /// A service, one of its slots, or one of its replicas.
 #[derive(Clone, Debug)]
-pub(super) struct Chosen {
-    pub(super) service: ServiceKey,
+pub(crate) struct Chosen {
+    pub(crate) service: ServiceKey,
     only: Option<Only>,
 }
 
@@ -22,7 +22,7 @@ enum Only {
 }
 
 impl Chosen {
-    pub(super) fn read(
+    pub(crate) fn read(
         namespace: &str,
         service: &str,
         selector: Option<&v1::ReplicaSelector>,
@@ -44,11 +44,11 @@ impl Chosen {
     }
 
     /// A service with all of its replicas.
-    pub(super) fn service(service: ServiceKey) -> Chosen {
+    pub(crate) fn service(service: ServiceKey) -> Chosen {
         Chosen { service, only: None }
     }
 
-    pub(super) fn key(&self) -> &ServiceKey {
+    pub(crate) fn key(&self) -> &ServiceKey {
         &self.service
     }
 
@@ -65,7 +65,7 @@ impl Chosen {
     }
 
     /// Returns whether a replica is selected, which may have been removed.
-    pub(super) fn includes(&self, service: &ServiceKey, slot: u32, replica: ReplicaId) -> bool {
+    pub(crate) fn includes(&self, service: &ServiceKey, slot: u32, replica: ReplicaId) -> bool {
         let is_meant = match self.only {
             None => true,
             Some(Only::Slot(only)) => only.get() == slot,
@@ -80,7 +80,7 @@ impl Chosen {
 
     /// The selected replicas that exist, sorted by slot, and within a slot from newest to oldest. Attempts of
     /// `preDeploy` and `wharf run --from` are selected only by their id.
-    pub(super) fn existing<'a>(&self, view: &'a View) -> Vec<&'a Arc<Replica>> {
+    pub(crate) fn existing<'a>(&self, view: &'a View) -> Vec<&'a Arc<Replica>> {
         let job = view.state.service(&self.service).and_then(|service| service.spec.mode.as_job());
         let is_own = |replica: &Replica| match view.state.run_of(replica).map(|run| run.cause) {
             None => replica.run.is_none(),
@@ -111,7 +111,7 @@ impl Chosen {
     }
 
     /// Returns an error if the service, the slot or the replica does not exist.
-    pub(super) fn check(&self, view: &View) -> Result<(), Status> {
+    pub(crate) fn check(&self, view: &View) -> Result<(), Status> {
         let Chosen { service, only } = self;
         if view.state.service(service).is_none() {
             return Err(not_found(format!(

@@ -17,10 +17,11 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::{Control, Outbound, chosen::Chosen};
+use super::chosen::Chosen;
 use crate::{
     access::Authorized,
     agents::relay::Relay,
+    control::{Control, Outbound},
     grpc_errors::{invalid, refuse},
 };
 
@@ -41,7 +42,7 @@ enum End {
 }
 
 impl Control {
-    pub(super) async fn do_exec(
+    pub(crate) async fn do_exec(
         &self,
         first: Authorized<v1::ExecInput>,
         input: Streaming<v1::ExecInput>,
@@ -57,7 +58,7 @@ impl Control {
         }
         let view = self.view_with_agents(|view, node| chosen.is_on(view, node)).await?;
         chosen.check(&view)?;
-        super::grants::check(&view.state, &binding, |check| check.service(chosen.key()))?;
+        crate::control::grants::check(&view.state, &binding, |check| check.service(chosen.key()))?;
         let view = self.await_written_files(&chosen, view).await?;
         let (replica, node) = self.select_replica(&chosen, &view)?;
         let attached = view.state.replica(replica).and_then(|replica| replica.run).filter(|_| start.attach);

@@ -19,11 +19,12 @@ use proto::v1::{
 use store::BackupChange;
 use tonic::Status;
 
-use super::{Control, volumes::reported};
+use super::volumes::reported;
 use crate::{
     access::Authorized,
     agents::relay::Relay,
     clock,
+    control::Control,
     grpc_errors::{invalid, refuse},
     leader::backups::{Remote, refused_deletion},
 };
@@ -31,7 +32,7 @@ use crate::{
 const MAX_STORAGE_BYTES: usize = 1 << 20;
 
 impl Control {
-    pub(super) async fn do_change_backups(
+    pub(crate) async fn do_change_backups(
         &self,
         asked: Authorized<v1::ChangeBackupsRequest>,
     ) -> Result<v1::ChangeBackupsResponse, Status> {

@@ -6,7 +6,7 @@ mod restore;
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, View, VolumeRequest, explain_conflict};
-use model::{CopyId, CopyRole, Name, NodeId, TransferPhase, Volume, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyRole, Name, TransferPhase, Volume, VolumeCopy, VolumeKey};
 use proto::{
     v1::{self, change_volume_request::Change},
     volumes::progress_to_wire,
@@ -14,9 +14,9 @@ use proto::{
 use store::{ReportedCopies, UnknownCopy};
 use tonic::Status;
 
-use super::{Control, nodes};
 use crate::{
     access::Authorized,
+    control::{Control, nodes},
     grpc_errors::{invalid, stopped},
 };
 
@@ -24,7 +24,7 @@ use crate::{
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Control {
-    pub(super) async fn do_list_volumes(
+    pub(crate) async fn do_list_volumes(
         &self,
         asked: Authorized<v1::ListVolumesRequest>,
     ) -> Result<v1::ListVolumesResponse, Status> {
@@ -50,7 +50,7 @@ impl Control {
         })
     }
 
-    pub(super) async fn do_move_volume(
+    pub(crate) async fn do_move_volume(
         &self,
         asked: Authorized<v1::MoveVolumeRequest>,
     ) -> Result<v1::MoveVolumeResponse, Status> {
@@ -71,7 +71,7 @@ impl Control {
         Ok(v1::MoveVolumeResponse { node_name: view.state.node_name(node) })
     }
 
-    pub(super) async fn do_change_volume(
+    pub(crate) async fn do_change_volume(
         &self,
         asked: Authorized<v1::ChangeVolumeRequest>,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
@@ -92,7 +92,7 @@ impl Control {
         Ok(v1::ChangeVolumeResponse {})
     }
 
-    pub(super) async fn do_remove_volume(
+    pub(crate) async fn do_remove_volume(
         &self,
         asked: Authorized<v1::RemoveVolumeRequest>,
     ) -> Result<v1::RemoveVolumeResponse, Status> {
@@ -111,7 +111,7 @@ impl Control {
     }
 
     /// Deletes the data of the deleted volumes in a namespace, so that the next holder of its name cannot adopt them.
-    pub(super) async fn discard_deleted(&self, namespace: &Name) -> Result<(), Status> {
+    pub(crate) async fn discard_deleted(&self, namespace: &Name) -> Result<(), Status> {
         let view = self.leaders_view().await?;
         for UnknownCopy { volume, copy, role, .. } in reported(&view).all_unknown() {
             if role == CopyRole::Deleted && volume.namespace == *namespace {
@@ -173,7 +173,7 @@ fn volume_key(wire: Option<v1::VolumeKey>) -> Result<VolumeKey, Status> {
     wire.ok_or_else(|| invalid("the request names no volume"))?.try_into().map_err(invalid)
 }
 
-pub(super) fn reported(view: &View) -> ReportedCopies<'_> {
+pub(crate) fn reported(view: &View) -> ReportedCopies<'_> {
     ReportedCopies { state: &view.state, observed: &view.observed }
 }
 

@@ -7,17 +7,16 @@ use store::{NamespaceContents, State, TrustChange};
 use tonic::{Code, Status};
 use trust::permissions::{Permission, RequestScope, authorize};
 
-use super::Control;
-use crate::{access::Authorized, grpc_errors::invalid};
+use crate::{access::Authorized, control::Control, grpc_errors::invalid};
 
 impl Control {
-    pub(super) async fn do_clear_namespace(
+    pub(crate) async fn do_clear_namespace(
         &self,
         asked: Authorized<v1::ClearNamespaceRequest>,
     ) -> Result<v1::ClearNamespaceResponse, Status> {
         let name = Name::new(&asked.name).map_err(invalid)?;
         let state = self.leaders_view().await?.state;
-        super::grants::check(&state, asked.binding(), |check| check.clearing(&name))?;
+        crate::control::grants::check(&state, asked.binding(), |check| check.clearing(&name))?;
         let mut settings = fate_of_settings(&state, &name, asked.binding());
         if !asked.dry_run {
             self.request(Request::ClearNamespace {

@@ -16,12 +16,15 @@ use proto::{
 };
 use tonic::Status;
 
-use super::{
-    Control, login_for,
-    registries::{ATTEMPTS, assumed_digest},
-    write::refusal,
+use super::write::refusal;
+use crate::{
+    control::{
+        Control,
+        images::registries::{ATTEMPTS, assumed_digest},
+        login_for,
+    },
+    grpc_errors::stopped,
 };
-use crate::grpc_errors::stopped;
 
 /// The manager asks for digests, then for the volumes of these images, and then for folders.
 const MAX_QUESTIONS: usize = 3;

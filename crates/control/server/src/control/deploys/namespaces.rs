@@ -8,10 +8,9 @@ use proto::v1::{self, apply_result::Outcome};
 use store::State;
 use tonic::Status;
 
-use super::Control;
-use crate::{access::Authorized, grpc_errors::invalid};
+use crate::{access::Authorized, control::Control, grpc_errors::invalid};
 
-pub(super) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
+pub(crate) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
     let outcome = match &applied.previous {
         None => Outcome::Created,
         previous if *previous == applied.current => Outcome::Unchanged,
@@ -26,7 +25,7 @@ pub(super) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
 }
 
 impl Control {
-    pub(super) async fn do_list_namespaces(
+    pub(crate) async fn do_list_namespaces(
         &self,
         asked: Authorized<v1::ListNamespacesRequest>,
     ) -> Result<v1::ListNamespacesResponse, Status> {

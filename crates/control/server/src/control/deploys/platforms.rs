@@ -16,13 +16,15 @@ use proto::{
 use store::State;
 use tonic::Status;
 
-use super::{
-    Control,
-    facts::Intent,
-    login_for,
-    registries::{assumed_digest, resolve},
+use super::facts::Intent;
+use crate::{
+    control::{
+        Control,
+        images::registries::{assumed_digest, resolve},
+        login_for,
+    },
+    grpc_errors::invalid,
 };
-use crate::grpc_errors::invalid;
 
 impl Control {
     /// Adds the platforms of images from registries.

@@ -15,8 +15,10 @@ use proto::v1::{
     relay_frame::{BlockingChain, ListenerList},
 };
 
-use super::Control;
-use crate::agents::listeners::{self, Ports, conflicts};
+use crate::{
+    agents::listeners::{self, Ports, conflicts},
+    control::Control,
+};
 
 /// How long each apply may be delayed by nodes that do not answer.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -39,7 +41,7 @@ impl Needs {
     }
 }
 
-pub(super) fn published(declarations: &[Declaration]) -> Published {
+pub(crate) fn published(declarations: &[Declaration]) -> Published {
     let needs = |declared: &ServiceDeclaration| Needs {
         ports: declared
             .spec

@@ -5,11 +5,11 @@ use model::{Halt, Run, RunCause, RunNumber};
 use proto::v1;
 use tonic::Status;
 
-use super::{Control, write::read_key};
-use crate::access::Authorized;
+use super::write::read_key;
+use crate::{access::Authorized, control::Control};
 
 impl Control {
-    pub(super) async fn do_start_run(
+    pub(crate) async fn do_start_run(
         &self,
         asked: Authorized<v1::StartRunRequest>,
     ) -> Result<v1::StartRunResponse, Status> {
@@ -23,7 +23,7 @@ impl Control {
         Ok(v1::StartRunResponse { run: run.number.0 })
     }
 
-    pub(super) async fn do_cancel_run(
+    pub(crate) async fn do_cancel_run(
         &self,
         asked: Authorized<v1::CancelRunRequest>,
     ) -> Result<v1::CancelRunResponse, Status> {

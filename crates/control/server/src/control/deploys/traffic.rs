@@ -8,9 +8,10 @@ use model::Service;
 use proto::v1::{self, Reason};
 use tonic::Status;
 
-use super::{Control, write::read_key};
+use super::write::read_key;
 use crate::{
     access::Authorized,
+    control::Control,
     grpc_errors::{invalid, refuse},
 };
 
@@ -18,7 +19,7 @@ use crate::{
 const MAX_MAINTENANCE_BYTES: usize = 4_096;
 
 impl Control {
-    pub(super) async fn do_promote(
+    pub(crate) async fn do_promote(
         &self,
         asked: Authorized<v1::PromoteRequest>,
     ) -> Result<v1::PromoteResponse, Status> {
@@ -27,7 +28,7 @@ impl Control {
         Ok(v1::PromoteResponse { generation: service.rollout.generation.0, revision: service.rollout.to.0 })
     }
 
-    pub(super) async fn do_abort(
+    pub(crate) async fn do_abort(
         &self,
         asked: Authorized<v1::AbortRequest>,
     ) -> Result<v1::AbortResponse, Status> {
@@ -36,7 +37,7 @@ impl Control {
         Ok(v1::AbortResponse { generation: service.rollout.generation.0, revision: service.revision.0 })
     }
 
-    pub(super) async fn do_set_maintenance(
+    pub(crate) async fn do_set_maintenance(
         &self,
         asked: Authorized<v1::SetMaintenanceRequest>,
     ) -> Result<v1::SetMaintenanceResponse, Status> {
@@ -63,7 +64,7 @@ impl Control {
         Ok(v1::SetMaintenanceResponse {})
     }
 
-    pub(super) async fn do_instruct(
+    pub(crate) async fn do_instruct(
         &self,
         asked: Authorized<v1::InstructRequest>,
     ) -> Result<v1::InstructResponse, Status> {

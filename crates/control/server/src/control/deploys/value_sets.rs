@@ -14,14 +14,14 @@ use proto::{
 use store::State;
 use tonic::Status;
 
-use super::Control;
 use crate::{
     access::Authorized,
+    control::Control,
     grpc_errors::{invalid, not_found},
 };
 
 /// Describes the change of a set. `with_values` adds the values of a config.
-pub(super) fn result(applied: &AppliedValueSet, with_values: bool) -> v1::ValueSetResult {
+pub(crate) fn result(applied: &AppliedValueSet, with_values: bool) -> v1::ValueSetResult {
     let none = Values::new();
     let values =
         |of: &Option<(_, std::sync::Arc<model::Content>)>| of.as_ref().map(|(_, content)| content.clone());
@@ -56,7 +56,7 @@ pub(super) fn result(applied: &AppliedValueSet, with_values: bool) -> v1::ValueS
 }
 
 impl Control {
-    pub(super) async fn do_list_value_sets(
+    pub(crate) async fn do_list_value_sets(
         &self,
         asked: Authorized<v1::ListValueSetsRequest>,
     ) -> Result<v1::ListValueSetsResponse, Status> {
@@ -78,7 +78,7 @@ impl Control {
         })
     }
 
-    pub(super) async fn do_read_secret(
+    pub(crate) async fn do_read_secret(
         &self,
         asked: Authorized<v1::ReadSecretRequest>,
     ) -> Result<v1::ReadSecretResponse, Status> {

@@ -11,14 +11,15 @@ use store::Outcome;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};
 
-use super::{Control, facts::Intent, namespaces, ports, pushed, value_sets};
+use super::{facts::Intent, namespaces, ports, value_sets};
 use crate::{
     access::Authorized,
+    control::{Control, images::pushed},
     grpc_errors::{invalid, request_error, stopped},
 };
 
 impl Control {
-    pub(super) async fn do_apply(
+    pub(crate) async fn do_apply(
         &self,
         asked: Authorized<v1::ApplyRequest>,
     ) -> Result<v1::ApplyResponse, Status> {
@@ -38,7 +39,10 @@ impl Control {
         }
         pushed::check_namespaces(&self.event_loop.local_view().state, &declarations, may_read.as_ref())?;
         if dry_run {
-            super::registries::assume_images(&mut declarations, &assumed_images.into_iter().collect());
+            crate::control::images::registries::assume_images(
+                &mut declarations,
+                &assumed_images.into_iter().collect(),
+            );
         }
         let published = ports::published(&declarations);
         let reply = self.apply_declarations(declarations, dry_run, may_read.as_ref()).await?;
@@ -56,7 +60,7 @@ impl Control {
     }
 
     /// Applies declarations. Images that the cluster does not have are resolved through registries.
-    pub(super) async fn apply_declarations(
+    pub(crate) async fn apply_declarations(
         &self,
         mut declarations: Vec<Declaration>,
         dry_run: bool,
@@ -67,7 +71,7 @@ impl Control {
         self.apply_with_facts(&mut declarations, intent, may_read).await
     }
 
-    pub(super) async fn do_delete(
+    pub(crate) async fn do_delete(
         &self,
         asked: Authorized<v1::DeleteRequest>,
     ) -> Result<v1::DeleteResponse, Status> {
@@ -76,7 +80,7 @@ impl Control {
         Ok(v1::DeleteResponse {})
     }
 
-    pub(super) async fn do_scale(
+    pub(crate) async fn do_scale(
         &self,
         asked: Authorized<v1::ScaleRequest>,
     ) -> Result<v1::ScaleResponse, Status> {
@@ -93,7 +97,7 @@ impl Control {
         })
     }
 
-    pub(super) async fn do_undo(
+    pub(crate) async fn do_undo(
         &self,
         asked: Authorized<v1::UndoRequest>,
     ) -> Result<v1::UndoResponse, Status> {
@@ -119,7 +123,7 @@ impl Control {
         Ok(v1::UndoResponse { generation: applied.generation.0, revision: revision(&applied), release: None })
     }
 
-    pub(super) async fn do_restart(
+    pub(crate) async fn do_restart(
         &self,
         asked: Authorized<v1::RestartRequest>,
     ) -> Result<v1::RestartResponse, Status> {
@@ -133,7 +137,7 @@ impl Control {
         })
     }
 
-    pub(super) async fn do_pause(
+    pub(crate) async fn do_pause(
         &self,
         asked: Authorized<v1::PauseRequest>,
     ) -> Result<v1::PauseResponse, Status> {
@@ -143,7 +147,7 @@ impl Control {
         Ok(v1::PauseResponse { revision: revision(&applied) })
     }
 
-    pub(super) async fn request(&self, request: Request) -> Result<Reply, Status> {
+    pub(crate) async fn request(&self, request: Request) -> Result<Reply, Status> {
         self.request_as(request, None).await
     }
 
@@ -167,7 +171,7 @@ impl Control {
     }
 }
 
-pub(super) fn refusal(mut error: RequestError, may_read: Option<&model::NamespaceSet>) -> Status {
+pub(crate) fn refusal(mut error: RequestError, may_read: Option<&model::NamespaceSet>) -> Status {
     error.hide_names(|namespace| may_read.is_none_or(|names| names.contains(namespace)));
     request_error(error)
 }

@@ -7,13 +7,17 @@ use proto::v1::{self, open};
 use store::PushChange;
 use tonic::Status;
 
-use super::{Control, login_for, pushed::check_namespaces};
-use crate::{access::Authorized, grpc_errors::invalid};
+use super::pushed::check_namespaces;
+use crate::{
+    access::Authorized,
+    control::{Control, login_for},
+    grpc_errors::invalid,
+};
 
 impl Control {
     /// Makes all ready nodes of its platforms pull an image. They keep it for a day, even if no service uses it. The
     /// namespace remembers it for its next applies.
-    pub(super) async fn do_pull_image(
+    pub(crate) async fn do_pull_image(
         &self,
         asked: Authorized<v1::PullImageRequest>,
     ) -> Result<v1::PullImageResponse, Status> {

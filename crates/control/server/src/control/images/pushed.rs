@@ -13,9 +13,9 @@ use store::{PushChange, PushedImageLookup, State};
 use supervision::contain;
 use tonic::Status;
 
-use super::Control;
 use crate::{
     agents::relay::Relays,
+    control::Control,
     grpc_errors::{invalid, not_found},
 };
 
@@ -32,7 +32,7 @@ pub(super) struct ImageServices {
 
 impl ImageServices {
     /// Collects the services, only from `namespaces` if given.
-    pub(super) fn of(state: &State, namespaces: Option<&model::NamespaceSet>) -> ImageServices {
+    pub(crate) fn of(state: &State, namespaces: Option<&model::NamespaceSet>) -> ImageServices {
         let mut users = ImageServices::default();
         let is_seen = |key: &ServiceKey| namespaces.is_none_or(|names| names.contains(&key.namespace));
         for service in state.services().filter(|service| is_seen(&service.key)) {
@@ -50,7 +50,7 @@ impl ImageServices {
 
     /// Names an image that has no name of its own on its node. Returns one entry for each name in manifests, and one
     /// for the name under which it was pulled in advance. Pushed images are left out; [`list`] returns them.
-    pub(super) fn name(
+    pub(crate) fn name(
         &self,
         state: &State,
         mut image: v1::Image,
@@ -104,7 +104,7 @@ fn images(template: &ReplicaTemplate) -> impl Iterator<Item = (&ImageRef, Digest
 }
 
 /// The pushed images: one entry for each ready node that has the image, or an entry without a node if there is none.
-pub(super) fn list(
+pub(crate) fn list(
     view: &View,
     node: Option<&str>,
     namespaces: Option<&model::NamespaceSet>,
@@ -165,9 +165,9 @@ pub(crate) fn release_image(relays: &Relays, image: &Digest) {
 /// The services that can prevent the removal of an image.
 pub(super) struct RemovalCheck {
     /// `None` if the image is removed even if services use it.
-    pub(super) users: Option<ImageServices>,
+    pub(crate) users: Option<ImageServices>,
     /// The namespaces that the caller may read; `None` for all. Errors do not name other services.
-    pub(super) may_read: Option<model::NamespaceSet>,
+    pub(crate) may_read: Option<model::NamespaceSet>,
 }
 
 impl Control {
@@ -257,7 +257,7 @@ impl RemovalCheck {
 }
 
 /// Refuses pushed images of namespaces that the caller may not read.
-pub(super) fn check_namespaces(
+pub(crate) fn check_namespaces(
     state: &State,
     declarations: &[Declaration],
     may_read: Option<&model::NamespaceSet>,

@@ -25,27 +25,26 @@ use proto::{
 };
 use tonic::Status;
 
-use super::Control;
-use crate::{agents::relay::Relays, grpc_errors::invalid, tasks::Subtasks};
+use crate::{agents::relay::Relays, control::Control, grpc_errors::invalid, tasks::Subtasks};
 
 /// How long an apply may reuse the digests of its dry run. A person may read the plan in the meantime.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(300);
 /// The number of nodes that are tried if nodes disconnect.
-pub(super) const ATTEMPTS: usize = 3;
+pub(crate) const ATTEMPTS: usize = 3;
 
 /// An image name, and the namespace whose credentials for the registry are used.
 type Wanted = (Name, String);
 
 /// Recent answers of registries, shared by all calls.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answers {
+pub(crate) struct Answers {
     digests: Recent<Wanted, Digest>,
-    pub(super) platforms: Recent<Wanted, Platforms>,
-    pub(super) volumes: Recent<Wanted, model::ImageFacts>,
+    pub(crate) platforms: Recent<Wanted, Platforms>,
+    pub(crate) volumes: Recent<Wanted, model::ImageFacts>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Recent<K, V>(Arc<Mutex<BTreeMap<K, (Instant, V)>>>);
+pub(crate) struct Recent<K, V>(Arc<Mutex<BTreeMap<K, (Instant, V)>>>);
 
 impl<K, V> Default for Recent<K, V> {
     fn default() -> Recent<K, V> {
@@ -54,13 +53,13 @@ impl<K, V> Default for Recent<K, V> {
 }
 
 impl<K: Ord, V: Clone> Recent<K, V> {
-    pub(super) fn put(&self, wanted: K, answer: V) {
+    pub(crate) fn put(&self, wanted: K, answer: V) {
         let mut known = self.0.lock();
         known.retain(|_, (at, _)| at.elapsed() < ANSWER_LIFETIME);
         known.insert(wanted, (Instant::now(), answer));
     }
 
-    pub(super) fn get(&self, wanted: &K) -> Option<V> {
+    pub(crate) fn get(&self, wanted: &K) -> Option<V> {
         let known = self.0.lock();
         let (_, answer) = known.get(wanted).filter(|(at, _)| at.elapsed() < ANSWER_LIFETIME)?;
         Some(answer.clone())
@@ -68,7 +67,7 @@ impl<K: Ord, V: Clone> Recent<K, V> {
 }
 
 /// Gives images a digest of zeros, which a dry run uses if the cluster does not have them.
-pub(super) fn assume_images(declarations: &mut [Declaration], assumed: &BTreeSet<String>) {
+pub(crate) fn assume_images(declarations: &mut [Declaration], assumed: &BTreeSet<String>) {
     for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
         let used = declared.spec.template.images().map(|image| &image.reference);
         let used = used.filter(|reference| assumed.contains(*reference));
@@ -76,13 +75,13 @@ pub(super) fn assume_images(declarations: &mut [Declaration], assumed: &BTreeSet
     }
 }
 
-pub(super) fn assumed_digest() -> Digest {
+pub(crate) fn assumed_digest() -> Digest {
     Digest::of_hash([0; 32])
 }
 
 impl Control {
     /// Adds the digests of images that only a registry can have. Returns false if `errors` stand.
-    pub(super) async fn look_up_images(
+    pub(crate) async fn look_up_images(
         &self,
         declarations: &mut [Declaration],
         errors: &[ImageError],
@@ -156,7 +155,7 @@ impl Control {
     }
 
     /// The ready nodes whose agents have at least this level.
-    pub(super) fn nodes_from(&self, level: FeatureLevel) -> Vec<NodeId> {
+    pub(crate) fn nodes_from(&self, level: FeatureLevel) -> Vec<NodeId> {
         let view = self.event_loop.local_view();
         let pulls = |node: &NodeId| {
             view.observed.is_ready(*node)
@@ -168,7 +167,7 @@ impl Control {
 }
 
 /// Returns the answer of a registry, from the first node that answers. It has no digest if nodes pull from no registry.
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     relays: &Relays,
     nodes: &[NodeId],
     wanted: open::ResolveImage,

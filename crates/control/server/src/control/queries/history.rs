@@ -18,9 +18,9 @@ use proto::{
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{Control, chosen::Chosen};
 use crate::{
     access::Authorized,
+    control::{Control, containers::chosen::Chosen},
     grpc_errors::{invalid, not_found},
 };
 
@@ -61,7 +61,7 @@ impl Steps {
 }
 
 impl Control {
-    pub(super) async fn do_get_history(
+    pub(crate) async fn do_get_history(
         &self,
         asked: Authorized<v1::GetHistoryRequest>,
     ) -> Result<v1::GetHistoryResponse, Status> {

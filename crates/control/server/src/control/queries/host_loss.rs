@@ -6,11 +6,10 @@ use problems::LOST_AFTER;
 use proto::v1::{self, forecast_loss_response as wire};
 use tonic::Status;
 
-use super::Control;
-use crate::{access::Authorized, grpc_errors::not_found};
+use crate::{access::Authorized, control::Control, grpc_errors::not_found};
 
 impl Control {
-    pub(super) async fn do_forecast_loss(
+    pub(crate) async fn do_forecast_loss(
         &self,
         asked: Authorized<v1::ForecastLossRequest>,
     ) -> Result<v1::ForecastLossResponse, Status> {

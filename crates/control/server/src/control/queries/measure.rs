@@ -6,14 +6,13 @@ use model::ReplicaId;
 use proto::v1::{self, open, relay_frame::Frame};
 use tonic::Status;
 
-use super::Control;
-use crate::access::Authorized;
+use crate::{access::Authorized, control::Control};
 
 /// How long nodes may take; a measurement takes a second. Replicas on slower nodes are left out.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 impl Control {
-    pub(super) async fn do_measure(
+    pub(crate) async fn do_measure(
         &self,
         asked: Authorized<v1::MeasureRequest>,
     ) -> Result<v1::MeasureResponse, Status> {

@@ -10,10 +10,10 @@ use proto::v1;
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::Control;
 use crate::{
     access::Authorized,
     agents::{proxies, relay::Relays},
+    control::Control,
 };
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 type Key = (String, String, Option<(String, String)>, u64);
 
 impl Control {
-    pub(super) async fn do_measure_routes(
+    pub(crate) async fn do_measure_routes(
         &self,
         asked: Authorized<v1::MeasureRoutesRequest>,
     ) -> Result<v1::MeasureRoutesResponse, Status> {

@@ -7,11 +7,10 @@ use proto::v1;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};
 
-use super::Control;
-use crate::access::Authorized;
+use crate::{access::Authorized, control::Control};
 
 impl Control {
-    pub(super) async fn do_get_overview(
+    pub(crate) async fn do_get_overview(
         &self,
         asked: Authorized<v1::GetOverviewRequest>,
     ) -> Result<v1::GetOverviewResponse, Status> {

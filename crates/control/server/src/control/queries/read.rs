@@ -16,9 +16,9 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Control, Outbound};
 use crate::{
     access::Authorized,
+    control::{Control, Outbound},
     event_loop::Stopped,
     grpc_errors::{invalid, refuse, stopped},
     tasks::spawn_stream,
@@ -79,7 +79,7 @@ impl Selection {
 }
 
 impl Control {
-    pub(super) async fn do_status(
+    pub(crate) async fn do_status(
         &self,
         asked: Authorized<v1::StatusRequest>,
     ) -> Result<v1::StatusResponse, Status> {
@@ -99,13 +99,13 @@ impl Control {
     ///
     /// Only the leader knows the observed state of replicas and nodes, so a server that has lost the leadership returns
     /// a retryable error.
-    pub(super) async fn leaders_view(&self) -> Result<View, Status> {
+    pub(crate) async fn leaders_view(&self) -> Result<View, Status> {
         let view = self.event_loop.view().await?;
         if view.is_leader { Ok(view) } else { Err(leadership_lost()) }
     }
 
     /// Like [`Self::leaders_view`]. A new leader first gives the agents of the needed nodes time to connect.
-    pub(super) async fn view_with_agents(
+    pub(crate) async fn view_with_agents(
         &self,
         is_needed: impl Fn(&View, &Node) -> bool,
     ) -> Result<View, Status> {
@@ -139,7 +139,7 @@ impl Control {
         }
     }
 
-    pub(super) async fn do_watch(
+    pub(crate) async fn do_watch(
         &self,
         asked: Authorized<v1::StatusRequest>,
     ) -> Result<Outbound<v1::StatusResponse>, Status> {
@@ -172,7 +172,7 @@ impl Control {
 }
 
 /// The error of a server that has lost the leadership. The client retries with the new leader.
-pub(super) fn leadership_lost() -> Status {
+pub(crate) fn leadership_lost() -> Status {
     refuse(Reason::NoLeader, "this server is no longer the leader; try again")
 }
 

@@ -15,15 +15,15 @@ use problems::{
 use proto::v1::{self, certificate_status::State as WirePhase};
 use tonic::Status;
 
-use super::Control;
 use crate::{
     access::Authorized,
     agents::proxies::{self, Answer},
     clock,
+    control::Control,
 };
 
 impl Control {
-    pub(super) async fn do_list_routes(
+    pub(crate) async fn do_list_routes(
         &self,
         asked: Authorized<v1::ListRoutesRequest>,
     ) -> Result<v1::ListRoutesResponse, Status> {

@@ -14,7 +14,9 @@ use proto::{
 use tonic::Status;
 
 use super::{next_view, reader::Reader};
-use crate::{agents::relay::no_session, control::chosen::Chosen, grpc_errors::invalid, tasks::Subtasks};
+use crate::{
+    agents::relay::no_session, control::containers::chosen::Chosen, grpc_errors::invalid, tasks::Subtasks,
+};
 
 /// Returns the service of a request for an access log.
 pub(super) fn select(request: &v1::LogsRequest, view: &View) -> Result<ServiceKey, Status> {

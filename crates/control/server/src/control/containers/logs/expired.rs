@@ -10,7 +10,7 @@ use super::{
     reader::{Reader, gap_line},
     sources::Source,
 };
-use crate::{clock, control::chosen::Chosen};
+use crate::{clock, control::containers::chosen::Chosen};
 
 /// Sends a notice for each service before the first line. It has the first time of the period.
 pub(super) fn report(reader: &Reader, chosen: &[Chosen], found: &[Source], view: &View) {

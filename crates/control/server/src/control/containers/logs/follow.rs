@@ -18,7 +18,7 @@ use super::{
     sources::{self, Kept, Source, source},
 };
 use crate::{
-    control::chosen::{Unobserved, has_started},
+    control::containers::chosen::{Unobserved, has_started},
     tasks::Subtasks,
 };
 

@@ -26,13 +26,18 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use self::{reader::Reader, run::RunLogs, selection::Selection, sources::Source};
-use super::{Control, Outbound, read::leadership_lost};
-use crate::{access::Authorized, event_loop::Stopped, grpc_errors::stopped, tasks::spawn_stream};
+use crate::{
+    access::Authorized,
+    control::{Control, Outbound, queries::read::leadership_lost},
+    event_loop::Stopped,
+    grpc_errors::stopped,
+    tasks::spawn_stream,
+};
 
 const QUEUE: usize = 256;
 
 impl Control {
-    pub(super) async fn do_logs(
+    pub(crate) async fn do_logs(
         &self,
         asked: Authorized<v1::LogsRequest>,
     ) -> Result<Outbound<v1::LogLine>, Status> {

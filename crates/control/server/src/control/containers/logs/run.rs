@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::{next_view, reader::Reader, sources::Source};
 use crate::{
-    control::{chosen::Chosen, read::leadership_lost},
+    control::{containers::chosen::Chosen, queries::read::leadership_lost},
     grpc_errors::{invalid, not_found},
     tasks::Subtasks,
 };

@@ -8,7 +8,7 @@ use proto::{search::LogSearch, v1};
 use tonic::Status;
 
 use crate::{
-    control::chosen::Chosen,
+    control::containers::chosen::Chosen,
     grpc_errors::{invalid, not_found},
 };
 

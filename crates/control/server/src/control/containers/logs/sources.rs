@@ -11,7 +11,7 @@ use tonic::Status;
 use super::{expired, reader::Reader, selection::Selection, silent};
 use crate::{
     agents::relay::Relays,
-    control::chosen::{Chosen, Unobserved, has_started},
+    control::containers::chosen::{Chosen, Unobserved, has_started},
     grpc_errors::not_found,
 };
 

@@ -12,7 +12,8 @@ use tonic::Status;
 
 use super::{Control, destination};
 use crate::{
-    access::Authorized, control::volumes::has_earlier_member, grpc_errors::invalid, leader::backups::now,
+    access::Authorized, control::data::volumes::has_earlier_member, grpc_errors::invalid,
+    leader::backups::now,
 };
 
 impl Control {

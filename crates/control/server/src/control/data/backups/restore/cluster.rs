@@ -18,7 +18,7 @@ use crate::{
     codec::WireCodec,
     control::{
         Control,
-        backups::{choice, new_destination, newest},
+        data::backups::{choice, new_destination, newest},
     },
     grpc_errors::{internal, invalid, request_error},
     tasks::blocking,

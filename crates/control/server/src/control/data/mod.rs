@@ -1,0 +1,4 @@
+//! The calls for volumes and their backups.
+
+mod backups;
+mod volumes;
