@@ -3,6 +3,16 @@
 //! This module makes no decisions. Each operation executes one action of the core, can be repeated, and describes its
 //! failures for users. The data for starting a replica's containers stays in memory ([`Sandbox`]) and is computed again
 //! if it is missing.
+//!
+//! | module | subject | may import |
+//! |---|---|---|
+//! | `lifecycle` | the steps of a replica; start here | all others |
+//! | `container` | `/etc`, user ids, limits and values of a container | `networking`, `paths` |
+//! | `volumes` | copies of volumes, their locks and their content | `paths` |
+//! | `usage` | capacity, usage and its history | `networking` |
+//! | `networking` | addresses, load balancers, firewalls, keys and names | |
+//! | `paths` | host paths and devices | |
+//! | `kept_logs`, `puller` | logs of removed replicas; the client of registries | |
 
 mod container;
 mod error;
@@ -97,7 +107,7 @@ pub(crate) struct Host {
     /// The results of tests and measurements, for the next heartbeat.
     pub(crate) symptoms: Arc<Mutex<model::Symptoms>>,
     pub(crate) names: Arc<Names>,
-    users: Arc<users::MappingPolicy>,
+    users: Arc<container::users::MappingPolicy>,
     restrictions: Arc<lifecycle::restriction::InEffect>,
     /// The time by which old files are deleted.
     settled_time: Arc<SettledTime>,
@@ -131,7 +141,7 @@ pub(crate) struct Sandbox {
     pub(crate) address: Ipv4Addr,
     /// Boxed, because the map has room for at least four, and most replicas have one.
     pub(crate) containers: HashMap<Name, Box<Startable>>,
-    users: users::UserMapping,
+    users: container::users::UserMapping,
     pub(crate) template: Arc<model::ReplicaTemplate>,
     /// The copies of the replica's volumes.
     copies: BTreeSet<CopyId>,
@@ -312,6 +322,14 @@ impl std::fmt::Debug for Host {
 
 pub(crate) fn make_dir(path: &std::path::Path) -> Result<(), HostError> {
     std::fs::create_dir_all(path).map_err(|source| HostError::Directory { path: path.to_owned(), source })
+}
+
+/// Removes a directory with its contents, if it exists.
+fn remove_dir(path: &std::path::Path) -> std::io::Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Converts the id of an attempt to the runtime's type.

@@ -6,6 +6,7 @@ use agent_core::ActionError;
 use error_chain::chain;
 use model::Name;
 
+use super::paths::GuardError;
 use crate::{
     compile::CompileError,
     fault::{classify, node_error},
@@ -120,31 +121,4 @@ pub(super) enum ValueError {
     /// The leader checks this when a service is applied.
     #[error("{kind} {name} does not have the value that the service uses; apply the service again")]
     Missing { kind: &'static str, name: String },
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum GuardError {
-    #[error(
-        "container {container}: the host path {} gives access to wharf's own {}, with which a container could take \
-         over the node; mount a different directory. Only containers with `hostPid` or `privileged` can mount one \
-         above it, such as `/`",
-        path.display(), own.display()
-    )]
-    WharfFolder { container: Name, path: PathBuf, own: PathBuf },
-    #[error(
-        "container {container}: the host path {} does not exist on this node; create it, add `create: true`, or use \
-         a label to restrict the service to nodes that have it",
-        path.display()
-    )]
-    Missing { container: Name, path: PathBuf },
-    #[error(
-        "container {container}: a link in the host path {} is absolute or leads out of the granted folder; replace it \
-         by a relative link inside the folder, or name its destination, which needs a grant of its own",
-        path.display()
-    )]
-    LeadsOut { container: Name, path: PathBuf },
-    #[error("container {container}: cannot create the host path {}", path.display())]
-    Create { container: Name, path: PathBuf, source: io::Error },
-    #[error("cannot check the host paths")]
-    Unreadable { source: io::Error },
 }

@@ -25,7 +25,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{Host, HostError, lifecycle::clean::remove_dir, make_dir};
+use super::{Host, HostError, make_dir, remove_dir};
 
 use label::{Kind, ReplicaLabel};
 use retention::expired;

@@ -4,7 +4,7 @@
 
 mod access;
 mod adopt;
-pub(super) mod clean;
+mod clean;
 pub(super) mod exits;
 mod mount_errors;
 mod prepare;

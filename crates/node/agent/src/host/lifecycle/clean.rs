@@ -1,12 +1,10 @@
 //! Cleanup of a single replica, and of everything when wharf leaves the host.
 
-use std::{fs, io, path::Path};
-
 use agent_core::{ContainerId, ShutdownReason, Volumes};
 use model::ReplicaId;
 
 use super::run::{has_kept_files, kept_files};
-use crate::host::{Host, HostError};
+use crate::host::{Host, HostError, remove_dir};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -86,12 +84,4 @@ impl Host {
 /// Whether a container or snapshot with this name belongs to the replica.
 pub(super) fn is_of(name: &str, replica: ReplicaId) -> bool {
     name.parse::<ContainerId>().is_ok_and(|id| id.replica == replica)
-}
-
-/// Removes a directory with its contents, if it exists.
-pub(crate) fn remove_dir(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }

@@ -19,24 +19,24 @@ use rustix::{
 };
 
 use super::{
+    GuardError,
     guard::host_paths,
     host_paths::{ROOT, create_in},
 };
-use crate::host::error::GuardError;
 
 /// A path below a granted folder. See [`Restriction::split`].
-pub(crate) struct Confined<'a> {
-    pub(crate) top: &'a Path,
+pub(in crate::host) struct Confined<'a> {
+    pub(in crate::host) top: &'a Path,
     parts: Vec<&'a Path>,
 }
 
 impl<'a> Confined<'a> {
-    pub(crate) fn of(restriction: Option<&'a Restriction>, path: &'a Path) -> Option<Confined<'a>> {
+    pub(in crate::host) fn of(restriction: Option<&'a Restriction>, path: &'a Path) -> Option<Confined<'a>> {
         restriction?.split(path).map(|(top, parts)| Confined { top, parts })
     }
 
     /// Opens the path with `O_PATH`.
-    pub(crate) fn open(&self) -> Result<OwnedFd, Errno> {
+    pub(in crate::host) fn open(&self) -> Result<OwnedFd, Errno> {
         self.parts.iter().try_fold(self.open_top()?, |top, part| runtime::open_beneath(&top, part))
     }
 
@@ -45,7 +45,7 @@ impl<'a> Confined<'a> {
     }
 
     /// Creates the missing directories below the folder. The last one gets the owner.
-    pub(crate) fn create(&self, owner: (u32, u32)) -> io::Result<()> {
+    pub(in crate::host) fn create(&self, owner: (u32, u32)) -> io::Result<()> {
         let mut remaining: usize = self.parts.iter().map(|part| part.iter().count()).sum();
         let mut top = self.open_top()?;
         for part in &self.parts {
@@ -68,7 +68,10 @@ impl<'a> Confined<'a> {
 }
 
 /// Explains a path that leads out of its folder, before another check reveals anything about its destination.
-pub(crate) fn check(template: &ReplicaTemplate, restriction: Option<&Restriction>) -> Result<(), GuardError> {
+pub(in crate::host) fn check(
+    template: &ReplicaTemplate,
+    restriction: Option<&Restriction>,
+) -> Result<(), GuardError> {
     for container in template.containers() {
         for (path, _) in sources_and_targets(container) {
             let Some(confined) = Confined::of(restriction, path) else { continue };
@@ -84,7 +87,7 @@ pub(crate) fn check(template: &ReplicaTemplate, restriction: Option<&Restriction
 }
 
 /// Makes the runtime resolve the container's mounts of host paths and devices beneath their folders.
-pub(crate) fn confine_mounts(spec: &mut Spec, container: &ContainerSpec, restriction: &Restriction) {
+pub(in crate::host) fn confine_mounts(spec: &mut Spec, container: &ContainerSpec, restriction: &Restriction) {
     for mount in spec.mounts_mut().iter_mut().flatten() {
         let Some(source) = mount.source().clone() else { continue };
         let is_it = |(from, to): (&Path, &Path)| match (

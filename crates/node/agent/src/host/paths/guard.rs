@@ -14,15 +14,16 @@ use std::{
 
 use model::{ContainerSpec, Mount, ReplicaTemplate};
 
+use super::GuardError;
 use crate::{
     config::{Config, ServerAddress},
-    host::{Host, error::GuardError},
+    host::Host,
 };
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 
 impl Host {
-    pub(crate) fn guard_host_paths(&self, template: &ReplicaTemplate) -> Result<(), GuardError> {
+    pub(in crate::host) fn guard_host_paths(&self, template: &ReplicaTemplate) -> Result<(), GuardError> {
         let asked = template.containers().flat_map(|container| {
             host_paths(container).map(|(source, _, create)| (&container.name, Path::new(source), create))
         });
@@ -151,7 +152,9 @@ fn unescape(field: &str) -> PathBuf {
 }
 
 /// Returns the source, the target and the option `create` of each host path of a container.
-pub(crate) fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = (&String, &String, bool)> {
+pub(in crate::host) fn host_paths(
+    container: &ContainerSpec,
+) -> impl Iterator<Item = (&String, &String, bool)> {
     container.mounts.iter().filter_map(|mount| match mount {
         Mount::HostPath { source, target, create, .. } => Some((source, target, *create)),
         Mount::Tmpfs { .. }

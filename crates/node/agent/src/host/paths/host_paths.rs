@@ -24,8 +24,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::granted_folders::Confined;
-use crate::host::error::GuardError;
+use super::{GuardError, granted_folders::Confined};
 
 pub(super) const ROOT: (u32, u32) = (0, 0);
 
@@ -33,7 +32,7 @@ pub(super) const ROOT: (u32, u32) = (0, 0);
 const MAX_LINKS: u32 = 40;
 
 /// `ids_of` returns the user and the group of a container.
-pub(crate) fn create(
+pub(in crate::host) fn create(
     assignment: &Assignment,
     ids_of: impl Fn(&Name) -> Option<(u32, u32)>,
 ) -> Result<(), GuardError> {
