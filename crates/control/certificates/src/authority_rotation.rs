@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use model::{ClusterTrust, HostTrust, MemberPart, NodeId, SecretText};
 use store::{State, TrustChange};
 use trust::{
-    bundle::{HostReports, RotationError, Stage, TrustBundle, TrustTextError},
+    bundle::{HostReports, RotationError, RotationStage, TrustBundle, TrustTextError},
     ca::{CaError, CertificateAuthority},
 };
 
@@ -52,8 +52,8 @@ pub fn next_step(state: &State) -> Result<Option<TrustChange>, StepError> {
     };
     // The CA that signs changes only in the step after `Introduced`.
     let authority = match bundle.stage() {
-        Stage::Introduced { .. } => known.next_authority.clone().ok_or(StepError::NoNext)?,
-        Stage::Settled { .. } | Stage::Switched { .. } => known.authority.clone(),
+        RotationStage::Introduced { .. } => known.next_authority.clone().ok_or(StepError::NoNext)?,
+        RotationStage::Settled { .. } | RotationStage::Switched { .. } => known.authority.clone(),
     };
     Ok(Some(rotate(known, &next, authority, None)))
 }
@@ -73,9 +73,9 @@ fn next_bundle(
     bundle: &TrustBundle,
 ) -> Result<Option<TrustBundle>, RotationError> {
     match bundle.stage() {
-        Stage::Settled { .. } => Ok(None),
-        Stage::Introduced { .. } => bundle.switch(&hosts(state, known)).map(Some),
-        Stage::Switched { .. } => bundle.retire(&hosts(state, known)).map(Some),
+        RotationStage::Settled { .. } => Ok(None),
+        RotationStage::Introduced { .. } => bundle.switch(&hosts(state, known)).map(Some),
+        RotationStage::Switched { .. } => bundle.retire(&hosts(state, known)).map(Some),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     event::{ContainerStatus, Inventory, ProbeKind},
     id::ContainerId,
     probes::Prober,
-    record::Stage,
+    record::ContainerStage,
     replica::{Drain, Effects, Live, Replica, Sandbox},
 };
 
@@ -84,7 +84,10 @@ impl Replica {
         let mut present = BTreeSet::new();
         for (id, state) in found {
             let index = self.index_of(&id).filter(|&index| {
-                matches!(self.record.containers[index].stage, Stage::Starting | Stage::Running { .. })
+                matches!(
+                    self.record.containers[index].stage,
+                    ContainerStage::Starting | ContainerStage::Running { .. }
+                )
             });
             match (index, state) {
                 (Some(index), ContainerStatus::Running { pid, since }) => {
@@ -114,8 +117,11 @@ impl Replica {
 
     fn adopt_running(&mut self, now: Timestamp, index: usize, pid: u32, since: Timestamp) {
         let (started_up, ready) = match self.record.containers[index].stage {
-            Stage::Running { started_up, ready, .. } => (started_up, ready),
-            Stage::Starting | Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => {
+            ContainerStage::Running { started_up, ready, .. } => (started_up, ready),
+            ContainerStage::Starting
+            | ContainerStage::Waiting
+            | ContainerStage::BackingOff { .. }
+            | ContainerStage::Ended => {
                 self.record.timeline.started.get_or_insert(since);
                 self.begin_running(index, pid, since);
                 return;
@@ -126,7 +132,7 @@ impl Replica {
         // The earlier agent may have ended between a probe's verdict and the end of the container. The probes decide
         // again.
         let ready = ready || started_up && !has_readiness;
-        self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
+        self.record.containers[index].stage = ContainerStage::Running { pid, since, started_up, ready };
         let startup = (has_startup && !started_up).then(|| self.first_prober(index, ProbeKind::Startup, now));
         // A ready container stays ready until its probe fails often enough.
         let resumed =
@@ -139,7 +145,7 @@ impl Replica {
     }
 
     fn note_missed_start(&mut self, index: usize, exit: &Exit) {
-        if self.record.containers[index].stage == Stage::Starting {
+        if self.record.containers[index].stage == ContainerStage::Starting {
             let started = Timestamp(exit.at.0.saturating_sub(exit.ran_for.0));
             self.record.timeline.started.get_or_insert(started);
         }
@@ -148,22 +154,22 @@ impl Replica {
     /// Handles a container of which the runtime has neither a process nor an exit record.
     fn handle_missing(&mut self, now: Timestamp, index: usize, out: &mut Effects) {
         match self.record.containers[index].stage {
-            Stage::Starting if self.starts_once() => {
+            ContainerStage::Starting if self.starts_once() => {
                 let exit = Exit { cause: ExitCause::Unknown, at: now, ran_for: Millis::ZERO };
                 self.exited(now, index, exit, out);
             }
-            Stage::Starting => {
+            ContainerStage::Starting => {
                 // The attempt number is not reused: the container may have run until the host restarted, and left files
                 // behind.
                 out.actions
                     .push(Action::Discard { id: self.container_id(index), keeps_files: self.keeps_files() });
-                self.record.containers[index].stage = Stage::Waiting;
+                self.record.containers[index].stage = ContainerStage::Waiting;
             }
-            Stage::Running { since, .. } => {
+            ContainerStage::Running { since, .. } => {
                 let exit = Exit { cause: ExitCause::Unknown, at: now, ran_for: now.since(since) };
                 self.exited(now, index, exit, out);
             }
-            Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => {}
+            ContainerStage::Waiting | ContainerStage::BackingOff { .. } | ContainerStage::Ended => {}
         }
     }
 

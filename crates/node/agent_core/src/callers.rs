@@ -4,14 +4,15 @@
 
 use crate::{
     Action, Condition,
-    record::Stage,
+    record::ContainerStage,
     replica::{Effects, Replica},
 };
 
 impl Replica {
     /// Keeps a main container that has just started without probes from being ready until it listens.
     pub(super) fn await_listener(&mut self, index: usize, out: &mut Effects) {
-        let is_ready = matches!(self.record.containers[index].stage, Stage::Running { ready: true, .. });
+        let is_ready =
+            matches!(self.record.containers[index].stage, ContainerStage::Running { ready: true, .. });
         if is_ready && index + 1 == self.live.len() && self.record.ready_since.is_none() && !self.is_attempt()
         {
             self.wait_for(index, Condition::Listening, out);

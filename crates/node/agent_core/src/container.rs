@@ -6,7 +6,7 @@ use crate::{
     action::{Action, ContainerExit, SIGTERM, StopSignal},
     event::{ActionError, Fault, ProbeKind, Started},
     probes::Prober,
-    record::Stage,
+    record::ContainerStage,
     replica::{Effects, Ending, EndingReason, Live, Replica, Role},
     restart,
 };
@@ -50,17 +50,22 @@ impl Replica {
         }
         for index in 0..self.record.containers.len() {
             match self.record.containers[index].stage {
-                Stage::Waiting if self.is_spent_script(index) => {
-                    self.record.containers[index].stage = Stage::Ended
+                ContainerStage::Waiting if self.is_spent_script(index) => {
+                    self.record.containers[index].stage = ContainerStage::Ended
                 }
-                Stage::Waiting if can_start && self.may_start(index) => {
+                ContainerStage::Waiting if can_start && self.may_start(index) => {
                     if self.live[index].starting.begin(now) {
                         self.start(index, out);
                     }
                 }
-                Stage::BackingOff { until } if can_start && until <= now => self.start_again(index, out),
-                Stage::Running { .. } => self.supervise(index, now, out),
-                Stage::Waiting | Stage::BackingOff { .. } | Stage::Starting | Stage::Ended => {}
+                ContainerStage::BackingOff { until } if can_start && until <= now => {
+                    self.start_again(index, out)
+                }
+                ContainerStage::Running { .. } => self.supervise(index, now, out),
+                ContainerStage::Waiting
+                | ContainerStage::BackingOff { .. }
+                | ContainerStage::Starting
+                | ContainerStage::Ended => {}
             }
         }
     }
@@ -71,10 +76,13 @@ impl Replica {
         let end = if self.is_script(index) { self.record.containers.len() } else { index };
         (0..end).filter(|earlier| !self.is_script(*earlier)).all(|earlier| {
             match (self.role(earlier), self.record.containers[earlier].stage) {
-                (Role::Init | Role::Sidecar | Role::Main, Stage::Ended) => true,
-                (Role::Sidecar | Role::Main, Stage::Running { started_up, .. }) => started_up,
-                (Role::Init, Stage::Running { .. }) => false,
-                (_, Stage::Waiting | Stage::Starting | Stage::BackingOff { .. }) => false,
+                (Role::Init | Role::Sidecar | Role::Main, ContainerStage::Ended) => true,
+                (Role::Sidecar | Role::Main, ContainerStage::Running { started_up, .. }) => started_up,
+                (Role::Init, ContainerStage::Running { .. }) => false,
+                (
+                    _,
+                    ContainerStage::Waiting | ContainerStage::Starting | ContainerStage::BackingOff { .. },
+                ) => false,
             }
         })
     }
@@ -98,7 +106,7 @@ impl Replica {
         let Some(address) = self.address() else { return };
         let container = &mut self.record.containers[index];
         container.attempt += 1;
-        container.stage = Stage::Starting;
+        container.stage = ContainerStage::Starting;
         self.is_frozen = Some(false);
         let starting = std::mem::take(&mut self.live[index].starting);
         self.live[index] = Live { starting, ..Live::default() };
@@ -113,7 +121,7 @@ impl Replica {
         result: Result<Started, ActionError>,
         out: &mut Effects,
     ) {
-        if self.record.containers[index].stage != Stage::Starting {
+        if self.record.containers[index].stage != ContainerStage::Starting {
             return;
         }
         match result {
@@ -126,7 +134,7 @@ impl Replica {
                 // The attempt number is not reused, because the start may have left files behind.
                 out.actions
                     .push(Action::Discard { id: self.container_id(index), keeps_files: self.keeps_files() });
-                self.record.containers[index].stage = Stage::Waiting;
+                self.record.containers[index].stage = ContainerStage::Waiting;
                 self.live[index].starting.failed(now, reason);
             }
             Err(ActionError { reason, fault: Fault::Replica }) => {
@@ -139,7 +147,7 @@ impl Replica {
     pub(super) fn begin_running(&mut self, index: usize, pid: u32, since: Timestamp) {
         let started_up = self.probe_spec(index, ProbeKind::Startup).is_none();
         let ready = started_up && self.probe_spec(index, ProbeKind::Readiness).is_none();
-        self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
+        self.record.containers[index].stage = ContainerStage::Running { pid, since, started_up, ready };
         let startup = (!started_up).then(|| self.first_prober(index, ProbeKind::Startup, since));
         let ipv6 = self.live[index].ipv6.take();
         self.live[index] = Live { startup, healthy_since: ready.then_some(since), ipv6, ..Live::default() };
@@ -175,9 +183,9 @@ impl Replica {
     /// Handles the exit of a container, or a start that failed because of the replica.
     pub(super) fn exited(&mut self, now: Timestamp, index: usize, exit: Exit, out: &mut Effects) {
         match self.record.containers[index].stage {
-            Stage::Starting | Stage::Running { .. } => {}
+            ContainerStage::Starting | ContainerStage::Running { .. } => {}
             // The exit was reported twice.
-            Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => return,
+            ContainerStage::Waiting | ContainerStage::BackingOff { .. } | ContainerStage::Ended => return,
         }
         let exit = self.explain(index, exit);
         self.repeat_unfinished_post_start(index, &exit.cause);
@@ -190,8 +198,8 @@ impl Replica {
         let keeps_files = self.keeps_files() && !matches!(exit.cause, ExitCause::StorageExceeded { .. });
         out.actions.push(Action::Discard { id: self.container_id(index), keeps_files });
         if self.record.phase != Phase::Running {
-            let stage = std::mem::replace(&mut self.record.containers[index].stage, Stage::Ended);
-            if let (Stage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
+            let stage = std::mem::replace(&mut self.record.containers[index].stage, ContainerStage::Ended);
+            if let (ContainerStage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
                 let killed = ending.is_some_and(|ending| ending.killed);
                 let stop = Stop { took: exit.at.since(since), killed };
                 out.exits.push(self.exit_report(index, exit, Some(stop)));
@@ -233,13 +241,13 @@ impl Replica {
         let pause = restart::pause(&self.record, streak, now);
         let is_attempt = self.is_attempt();
         let container = &mut self.record.containers[index];
-        container.stage = Stage::Ended;
+        container.stage = ContainerStage::Ended;
         match outcome {
             ExitOutcome::Restart => {
                 container.streak = streak;
                 // The backoff starts at the time of the exit, which may have happened while no agent was running. A
                 // time in the future, after the clock was set back, does not extend it.
-                container.stage = Stage::BackingOff { until: exit.at.min(now) + pause };
+                container.stage = ContainerStage::BackingOff { until: exit.at.min(now) + pause };
             }
             ExitOutcome::ContainerCompleted => {}
             ExitOutcome::ReplicaCompleted => self.record.phase = Phase::Completed,
@@ -289,17 +297,21 @@ impl Replica {
         let runs = self.record.phase == Phase::Running;
         match (self.record.containers[index].stage, &live.ending) {
             _ if runs && self.is_halted() => None,
-            (Stage::Starting | Stage::Ended, _) => None,
-            (Stage::Waiting | Stage::BackingOff { .. }, _) if self.other_writer.is_some() => None,
-            (Stage::Waiting, _) => {
+            (ContainerStage::Starting | ContainerStage::Ended, _) => None,
+            (ContainerStage::Waiting | ContainerStage::BackingOff { .. }, _)
+                if self.other_writer.is_some() =>
+            {
+                None
+            }
+            (ContainerStage::Waiting, _) => {
                 live.starting.wake().filter(|_| runs && self.address().is_some() && self.may_start(index))
             }
             // Without a sandbox, the replica waits for the sandbox first.
-            (Stage::BackingOff { until }, _) => self.address().filter(|_| runs).map(|_| until),
-            (Stage::Running { .. }, Some(ending)) => Some(ending.kill_at),
+            (ContainerStage::BackingOff { until }, _) => self.address().filter(|_| runs).map(|_| until),
+            (ContainerStage::Running { .. }, Some(ending)) => Some(ending.kill_at),
             // A container with a pending end waits for the drain of its replica.
-            (Stage::Running { .. }, None) if !runs || live.pending_end.is_some() => None,
-            (Stage::Running { .. }, None) => {
+            (ContainerStage::Running { .. }, None) if !runs || live.pending_end.is_some() => None,
+            (ContainerStage::Running { .. }, None) => {
                 let probers = [&live.startup, &live.readiness, &live.liveness, &live.primary];
                 let probes = probers.into_iter().flatten().filter_map(Prober::wake);
                 probes.chain(self.streak_ends_at(index)).min()

@@ -10,7 +10,7 @@ use crate::{
     action::{Action, ProbeTarget},
     event::{ActionError, ProbeKind},
     probes::{Prober, Schedule, Verdict},
-    record::Stage,
+    record::ContainerStage,
     replica::{Drain, Effects, EndingReason, Replica, Role},
 };
 
@@ -143,7 +143,7 @@ impl Replica {
 
     /// Handles a measurement of the container's writable layer.
     pub(super) fn measured(&mut self, now: Timestamp, index: usize, written: Bytes) {
-        if !matches!(self.record.containers[index].stage, Stage::Running { .. }) {
+        if !matches!(self.record.containers[index].stage, ContainerStage::Running { .. }) {
             return;
         }
         self.live[index].written = Some(written);
@@ -158,7 +158,7 @@ impl Replica {
     fn startup_succeeded(&mut self, index: usize, now: Timestamp) {
         self.live[index].startup = None;
         let has_readiness = self.probe_spec(index, ProbeKind::Readiness).is_some();
-        if let Stage::Running { started_up, .. } = &mut self.record.containers[index].stage {
+        if let ContainerStage::Running { started_up, .. } = &mut self.record.containers[index].stage {
             *started_up = true;
         }
         self.begin_steady_probes(index, now);
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     fn set_ready(&mut self, index: usize, is: bool, now: Timestamp) {
-        if let Stage::Running { ready, .. } = &mut self.record.containers[index].stage {
+        if let ContainerStage::Running { ready, .. } = &mut self.record.containers[index].stage {
             *ready = is;
         }
         let healthy_since = &mut self.live[index].healthy_since;
@@ -181,7 +181,7 @@ impl Replica {
     /// `None` unless the container initializes, and no other probe precedes this one.
     fn schedule(&self, index: usize, kind: ProbeKind) -> Option<Schedule> {
         let container = &self.record.containers[index];
-        let Stage::Running { since, .. } = container.stage else { return None };
+        let ContainerStage::Running { since, .. } = container.stage else { return None };
         let is_first = kind == ProbeKind::Startup || self.spec(index).health.startup.is_none();
         let initializes = self.record.assignment.initializes && self.record.timeline.ready.is_none();
         let (own, of_image) =

@@ -7,7 +7,7 @@ use model::{ExitCause, HookKind, ObservedHooks};
 
 use crate::{
     action::Action,
-    record::Stage,
+    record::ContainerStage,
     replica::{Effects, HookState, Replica},
 };
 
@@ -38,7 +38,7 @@ impl Replica {
             return true;
         }
         for index in 0..self.live.len() {
-            let runs = matches!(self.record.containers[index].stage, Stage::Running { .. });
+            let runs = matches!(self.record.containers[index].stage, ContainerStage::Running { .. });
             let has_begun = matches!(
                 self.live[index].hooks,
                 HookState::Running(HookKind::PreStop) | HookState::Ended(HookKind::PreStop)

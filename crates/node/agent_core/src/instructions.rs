@@ -9,7 +9,7 @@ use crate::{
     action::Action,
     attempts::Attempts,
     id::ContainerId,
-    record::Stage,
+    record::ContainerStage,
     replica::{Drain, Effects, Live, Replica},
 };
 
@@ -82,7 +82,7 @@ impl Replica {
             Operation::Resume | Operation::Start => self.freeze(false, now, out),
             Operation::Signal(signal) => {
                 let (main, is_thawed) = (self.live.len() - 1, self.freeze(false, now, out));
-                if is_thawed && matches!(self.record.containers[main].stage, Stage::Running { .. }) {
+                if is_thawed && matches!(self.record.containers[main].stage, ContainerStage::Running { .. }) {
                     self.live[main].signalled_at = Some(now);
                     out.actions.push(Action::Notify { id: self.container_id(main), signal });
                 }
@@ -94,13 +94,13 @@ impl Replica {
     /// Returns whether the containers are frozen or thawed as wanted. Requests that otherwise.
     fn freeze(&mut self, is_frozen: bool, now: Timestamp, out: &mut Effects) -> bool {
         let stages = || self.record.containers.iter().map(|container| container.stage).enumerate();
-        if self.freezing.is_underway() || stages().any(|(_, stage)| stage == Stage::Starting) {
+        if self.freezing.is_underway() || stages().any(|(_, stage)| stage == ContainerStage::Starting) {
             return false;
         }
         if self.is_frozen == Some(is_frozen) {
             return true;
         }
-        let running = stages().filter(|(_, stage)| matches!(stage, Stage::Running { .. }));
+        let running = stages().filter(|(_, stage)| matches!(stage, ContainerStage::Running { .. }));
         let containers: Vec<ContainerId> = running.map(|(index, _)| self.container_id(index)).collect();
         if self.freezing.begin(now) {
             self.is_frozen = None;

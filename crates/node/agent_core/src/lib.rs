@@ -62,7 +62,7 @@ pub use event::{
 pub use id::{ContainerId, ContainerIdError};
 pub use observe::Overview;
 pub use published::Published;
-pub use record::{ContainerRecord, Record, Stage};
+pub use record::{ContainerRecord, ContainerStage, Record};
 
 use crate::{
     balancer::Balancer,

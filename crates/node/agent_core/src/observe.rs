@@ -5,7 +5,7 @@ use model::{Assignment, ContainerObserved, ContainerState, Desired, Observed, Ph
 use crate::{
     event::{ActionError, Fault},
     probes::Prober,
-    record::Stage,
+    record::ContainerStage,
     replica::{HookState, Replica, Role, Sandbox},
 };
 
@@ -68,12 +68,12 @@ impl Replica {
         ContainerObserved {
             name: self.spec(index).name.clone(),
             state: match container.stage {
-                Stage::Waiting | Stage::Starting => ContainerState::Waiting,
-                Stage::Running { pid, since, ready, .. } => {
+                ContainerStage::Waiting | ContainerStage::Starting => ContainerState::Waiting,
+                ContainerStage::Running { pid, since, ready, .. } => {
                     ContainerState::Running { pid, since, ready: ready && serves }
                 }
-                Stage::BackingOff { until } => ContainerState::BackingOff { until },
-                Stage::Ended => ContainerState::Ended,
+                ContainerStage::BackingOff { until } => ContainerState::BackingOff { until },
+                ContainerStage::Ended => ContainerState::Ended,
             },
             restarts: container.restarts,
             last_exit: container.last_exit.clone(),
@@ -130,7 +130,7 @@ impl Replica {
     fn loopback_problem(&self) -> Option<String> {
         let containers = self.record.containers.iter().zip(&self.live);
         let mut running =
-            containers.filter(|(container, _)| matches!(container.stage, Stage::Running { .. }));
+            containers.filter(|(container, _)| matches!(container.stage, ContainerStage::Running { .. }));
         let (_, live) = running.find(|(_, live)| !live.ports.loopback_only.is_empty())?;
         let addresses: Vec<String> = live.ports.loopback_only.iter().map(ToString::to_string).collect();
         Some(format!(
@@ -146,12 +146,12 @@ impl Replica {
             return Some(format!("container {name}: {kind} is running"));
         }
         match container.stage {
-            Stage::BackingOff { .. } => {
+            ContainerStage::BackingOff { .. } => {
                 let exit = container.last_exit.as_ref()?;
                 let hint = if exit.cause.is_success() && container.restarts >= 2 { RUNS_ONCE } else { "" };
                 Some(format!("container {name}: {}; waiting to start it again{hint}", exit.cause))
             }
-            Stage::Running { ready, .. } => {
+            ContainerStage::Running { ready, .. } => {
                 let failing = |prober: &Option<Prober>| prober.as_ref()?.last_error.clone();
                 let say = |kind: &str, ActionError { reason, fault }| match fault {
                     Fault::Replica => format!("container {name}: {kind} probe fails: {reason}"),
@@ -170,13 +170,13 @@ impl Replica {
                 };
                 startup.or_else(readiness).or_else(liveness).or_else(first)
             }
-            Stage::Waiting => {
+            ContainerStage::Waiting => {
                 let reason = live.starting.last_error()?;
                 Some(format!(
                     "container {name} cannot be started yet because of a problem on this node: {reason}"
                 ))
             }
-            Stage::Starting | Stage::Ended => None,
+            ContainerStage::Starting | ContainerStage::Ended => None,
         }
     }
 }

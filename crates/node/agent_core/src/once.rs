@@ -18,7 +18,7 @@ use crate::{
     Core,
     container::ExitOutcome,
     lease::RunPermission,
-    record::{Record, Stage},
+    record::{ContainerStage, Record},
     replica::{Replica, Role},
 };
 
@@ -41,7 +41,9 @@ impl Core {
     /// Whether the start of an attempt is underway. Its result would be unknown if the agent ended now.
     pub fn is_starting_attempt(&self) -> bool {
         let attempts = self.replicas.values().filter(|replica| replica.is_attempt());
-        attempts.flat_map(|replica| &replica.record.containers).any(|one| one.stage == Stage::Starting)
+        attempts
+            .flat_map(|replica| &replica.record.containers)
+            .any(|one| one.stage == ContainerStage::Starting)
     }
 }
 
@@ -50,7 +52,7 @@ impl Record {
     pub(super) fn end_unrecorded(&mut self, now: Timestamp) {
         self.phase = Phase::Failed;
         self.failure = Some("its node has no record of it, so it may have run".to_owned());
-        self.containers.iter_mut().for_each(|container| container.stage = Stage::Ended);
+        self.containers.iter_mut().for_each(|container| container.stage = ContainerStage::Ended);
         if let Some(main) = self.containers.last_mut() {
             main.last_exit = Some(Exit { cause: ExitCause::Unknown, at: now, ran_for: Millis::ZERO });
         }
@@ -82,7 +84,8 @@ impl Replica {
     /// Whether a container may have run. A start that the runtime has refused does not count.
     fn has_started(&self, index: usize) -> bool {
         let container = &self.record.containers[index];
-        matches!(container.stage, Stage::Starting | Stage::Running { .. }) || container.last_exit.is_some()
+        matches!(container.stage, ContainerStage::Starting | ContainerStage::Running { .. })
+            || container.last_exit.is_some()
     }
 
     /// Ends an attempt or a script that has started and must not continue.
@@ -121,8 +124,11 @@ impl Replica {
     fn attach_deadline(&self) -> Option<Timestamp> {
         let waits = self.is_attached() && self.attached_at.is_none() && self.record.phase == Phase::Running;
         match self.record.containers[self.main()].stage {
-            Stage::Running { since, .. } => waits.then(|| since + ATTACH_TIMEOUT),
-            Stage::Waiting | Stage::Starting | Stage::BackingOff { .. } | Stage::Ended => None,
+            ContainerStage::Running { since, .. } => waits.then(|| since + ATTACH_TIMEOUT),
+            ContainerStage::Waiting
+            | ContainerStage::Starting
+            | ContainerStage::BackingOff { .. }
+            | ContainerStage::Ended => None,
         }
     }
 

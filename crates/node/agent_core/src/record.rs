@@ -49,12 +49,12 @@ pub struct ContainerRecord {
     pub image_probe: Option<Probe>,
     /// The start period and the start interval of that probe.
     pub image_timing: CheckTiming,
-    pub stage: Stage,
+    pub stage: ContainerStage,
 }
 
 /// The progress of a container. `Starting` and `Running` refer to the current `attempt`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum ContainerStage {
     /// Not started since the replica was created or reset.
     #[default]
     Waiting,
@@ -111,8 +111,11 @@ impl Record {
             [received, image_ready, started, ready, promoted, self.ready_since, self.ending_since];
         let of_containers = self.containers.iter().flat_map(|container| {
             let since = match container.stage {
-                Stage::Running { since, .. } => Some(since),
-                Stage::Waiting | Stage::Starting | Stage::BackingOff { .. } | Stage::Ended => None,
+                ContainerStage::Running { since, .. } => Some(since),
+                ContainerStage::Waiting
+                | ContainerStage::Starting
+                | ContainerStage::BackingOff { .. }
+                | ContainerStage::Ended => None,
             };
             [since, container.last_exit.as_ref().map(|exit| exit.at)]
         });
@@ -138,7 +141,7 @@ impl Record {
         self.ready_since = None;
         self.ending_since = None;
         for container in &mut self.containers {
-            container.stage = Stage::Waiting;
+            container.stage = ContainerStage::Waiting;
             container.streak = 0;
         }
     }

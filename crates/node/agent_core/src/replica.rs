@@ -19,7 +19,7 @@ use crate::{
     id::ContainerId,
     lease::{Lease, RunPermission},
     probes::Prober,
-    record::{Record, Stage},
+    record::{ContainerStage, Record},
 };
 
 #[derive(Debug)]
@@ -409,7 +409,7 @@ impl Replica {
         self.settle_readiness(now);
         // The role ends with the program that has claimed it.
         let main = self.record.containers.last().map(|main| main.stage);
-        self.record.is_primary &= matches!(main, Some(Stage::Running { .. }));
+        self.record.is_primary &= matches!(main, Some(ContainerStage::Running { .. }));
     }
 
     fn prepare(&mut self, now: Timestamp, out: &mut Effects) {
@@ -480,14 +480,14 @@ impl Replica {
 
     fn containers_are_ready(&self) -> bool {
         self.record.containers.iter().zip(&self.live).all(|(container, live)| match container.stage {
-            Stage::Running { ready, .. } => {
+            ContainerStage::Running { ready, .. } => {
                 let is_starting = live.awaited.is_some() || matches!(live.hooks, HookState::Running(_));
                 ready && !is_starting && live.pending_end.is_none() && live.ending.is_none()
             }
             // Init containers that succeeded, and sidecars that ended successfully under a restart policy that allows
             // it.
-            Stage::Ended => true,
-            Stage::Waiting | Stage::Starting | Stage::BackingOff { .. } => false,
+            ContainerStage::Ended => true,
+            ContainerStage::Waiting | ContainerStage::Starting | ContainerStage::BackingOff { .. } => false,
         })
     }
 

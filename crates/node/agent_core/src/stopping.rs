@@ -12,7 +12,7 @@ use crate::{
     attempts::Attempts,
     event::ShutdownReason,
     lease::RunPermission,
-    record::Stage,
+    record::ContainerStage,
     replica::{Drain, Effects, Ending, EndingReason, Live, Replica, Sandbox},
 };
 
@@ -145,16 +145,19 @@ impl Replica {
     pub(super) fn end_containers(&mut self, now: Timestamp, out: &mut Effects) -> bool {
         for container in &mut self.record.containers {
             match container.stage {
-                Stage::Waiting | Stage::BackingOff { .. } => container.stage = Stage::Ended,
-                Stage::Starting | Stage::Running { .. } | Stage::Ended => {}
+                ContainerStage::Waiting | ContainerStage::BackingOff { .. } => {
+                    container.stage = ContainerStage::Ended
+                }
+                ContainerStage::Starting | ContainerStage::Running { .. } | ContainerStage::Ended => {}
             }
         }
-        let is_left = |index: &usize| self.record.containers[*index].stage != Stage::Ended;
+        let is_left = |index: &usize| self.record.containers[*index].stage != ContainerStage::Ended;
         let Some(last) = (0..self.record.containers.len()).rev().find(is_left) else { return true };
         let since = *self.record.ending_since.get_or_insert(now);
         let grace_ends = since + self.stop_grace();
         let deadline = self.permission.kill_at().map_or(grace_ends, |at| at.min(grace_ends));
-        let runs = |index: usize| matches!(self.record.containers[index].stage, Stage::Running { .. });
+        let runs =
+            |index: usize| matches!(self.record.containers[index].stage, ContainerStage::Running { .. });
         // A container that is still starting gets the signal when it runs.
         if runs(last) && self.live[last].ending.is_none() && !self.is_being_killed() {
             self.end(last, now, EndingReason::Stop, out);
@@ -168,7 +171,7 @@ impl Replica {
     /// Limits the time of SIGKILL to `deadline`, because the grace period starts with the first signal of the replica.
     /// This also applies to containers that have not received a signal yet.
     fn kill_by(&mut self, index: usize, deadline: Timestamp, now: Timestamp, out: &mut Effects) {
-        let runs = matches!(self.record.containers[index].stage, Stage::Running { .. });
+        let runs = matches!(self.record.containers[index].stage, ContainerStage::Running { .. });
         match &mut self.live[index].ending {
             Some(ending) if !ending.killed => ending.kill_at = ending.kill_at.min(deadline),
             ending @ None if runs && deadline <= now => {
@@ -181,7 +184,12 @@ impl Replica {
 
     /// Whether nothing of a completed or failed replica remains on the host, according to the known state.
     pub(super) fn is_clean(&self) -> bool {
-        let ended = |stage: Stage| matches!(stage, Stage::Ended | Stage::Waiting | Stage::BackingOff { .. });
+        let ended = |stage: ContainerStage| {
+            matches!(
+                stage,
+                ContainerStage::Ended | ContainerStage::Waiting | ContainerStage::BackingOff { .. }
+            )
+        };
         let containers_ended = self.record.containers.iter().all(|container| ended(container.stage));
         containers_ended && self.address().is_none() && matches!(self.cleaning, Attempts::Idle)
     }

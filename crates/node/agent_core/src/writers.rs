@@ -16,7 +16,7 @@ use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse, volu
 
 use crate::{
     Core,
-    record::Stage,
+    record::ContainerStage,
     replica::{OtherWriter, Replica},
 };
 
@@ -45,7 +45,7 @@ impl Replica {
     /// Whether the replica has volumes, and a container that is still to be started.
     fn wants_to_write(&self) -> bool {
         let Assignment { volumes, desired, .. } = &self.record.assignment;
-        let is_due = |stage| matches!(stage, Stage::Waiting | Stage::BackingOff { .. });
+        let is_due = |stage| matches!(stage, ContainerStage::Waiting | ContainerStage::BackingOff { .. });
         !volumes.is_empty()
             && *desired == Desired::Running
             && self.record.phase <= Phase::Running
@@ -54,7 +54,7 @@ impl Replica {
 
     /// Whether a container runs or is being started.
     pub(super) fn has_processes(&self) -> bool {
-        let runs = |stage| matches!(stage, Stage::Starting | Stage::Running { .. });
+        let runs = |stage| matches!(stage, ContainerStage::Starting | ContainerStage::Running { .. });
         self.record.containers.iter().any(|container| runs(container.stage))
     }
 }

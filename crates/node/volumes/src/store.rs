@@ -41,7 +41,7 @@ pub use deletion::Temporary;
 pub use filling::Claim;
 pub use limit::Limit;
 pub use name::CopyName;
-pub use stage::Stage;
+pub use stage::CopyStage;
 pub use supply::{Checkout, Skipped, Supply};
 
 const NEW: &str = ".new";
@@ -113,12 +113,12 @@ impl VolumeStore {
         name: &CopyName,
         fill: impl FnOnce(&Path) -> io::Result<Owner>,
     ) -> Result<PathBuf, Error> {
-        self.create_in(Stage::Used, name, fill)
+        self.create_in(CopyStage::Used, name, fill)
     }
 
     fn create_in(
         &self,
-        stage: Stage,
+        stage: CopyStage,
         name: &CopyName,
         fill: impl FnOnce(&Path) -> io::Result<Owner>,
     ) -> Result<PathBuf, Error> {
@@ -168,8 +168,8 @@ impl VolumeStore {
         let names: BTreeSet<&CopyName> = marks.keys().chain(&present).collect();
         let listed = |name: &CopyName| {
             let mark = marks.get(name).copied().unwrap_or_default();
-            let (is_missing, is_partial) = (!present.contains(name), mark.stage == Stage::Partial);
-            (!mark.is_removing && mark.stage != Stage::Provisional).then(|| Listed {
+            let (is_missing, is_partial) = (!present.contains(name), mark.stage == CopyStage::Partial);
+            (!mark.is_removing && mark.stage != CopyStage::Provisional).then(|| Listed {
                 name: name.clone(),
                 is_missing,
                 is_partial,

@@ -1,6 +1,6 @@
 //! The trust bundle, which lists the CAs that a host trusts, and the rotation of the CA without downtime.
 //!
-//! A rotation has three steps, each of which leads to another [`Stage`]:
+//! A rotation has three steps, each of which leads to another [`RotationStage`]:
 //!
 //! 1. [`TrustBundle::introduce`]: hosts trust the old and the new CA; the old one still signs.
 //! 2. [`TrustBundle::switch`]: once every host trusts both, the new CA signs. Hosts request new certificates.
@@ -25,11 +25,11 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustBundle {
     generation: u64,
-    stage: Stage,
+    stage: RotationStage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum RotationStage {
     /// One CA; no rotation is in progress.
     Settled { signer: CaCertificate },
     /// The next CA is being distributed; it does not sign yet.
@@ -121,7 +121,7 @@ pub enum TrustTextError {
 impl TrustBundle {
     /// Returns the first bundle of a new cluster.
     pub fn new(signer: CaCertificate) -> TrustBundle {
-        TrustBundle { generation: 1, stage: Stage::Settled { signer } }
+        TrustBundle { generation: 1, stage: RotationStage::Settled { signer } }
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -133,24 +133,25 @@ impl TrustBundle {
         self.generation
     }
 
-    pub fn stage(&self) -> &Stage {
+    pub fn stage(&self) -> &RotationStage {
         &self.stage
     }
 
     /// The CA that signs certificates now.
     pub fn signer(&self) -> &CaCertificate {
         match &self.stage {
-            Stage::Settled { signer } | Stage::Introduced { signer, .. } | Stage::Switched { signer, .. } => {
-                signer
-            }
+            RotationStage::Settled { signer }
+            | RotationStage::Introduced { signer, .. }
+            | RotationStage::Switched { signer, .. } => signer,
         }
     }
 
     /// All trusted CAs, the signing one first.
     pub fn cas(&self) -> Vec<&CaCertificate> {
         match &self.stage {
-            Stage::Settled { signer } => vec![signer],
-            Stage::Introduced { signer, next: other } | Stage::Switched { signer, old: other } => {
+            RotationStage::Settled { signer } => vec![signer],
+            RotationStage::Introduced { signer, next: other }
+            | RotationStage::Switched { signer, old: other } => {
                 vec![signer, other]
             }
         }
@@ -162,24 +163,24 @@ impl TrustBundle {
 
     /// First step: distributes the next CA.
     pub fn introduce(&self, next: CaCertificate) -> Result<TrustBundle, RotationError> {
-        let Stage::Settled { signer } = &self.stage else { return Err(RotationError::UnderWay) };
+        let RotationStage::Settled { signer } = &self.stage else { return Err(RotationError::UnderWay) };
         if next.cluster() != self.cluster() {
             return Err(RotationError::OtherCluster { ours: self.cluster(), theirs: next.cluster() });
         }
         if next.pin() == signer.pin() {
             return Err(RotationError::Same);
         }
-        Ok(self.step(Stage::Introduced { signer: signer.clone(), next }))
+        Ok(self.step(RotationStage::Introduced { signer: signer.clone(), next }))
     }
 
     /// Second step: lets the next CA sign. `hosts` contains every host of the cluster.
     pub fn switch(&self, hosts: &HostReports) -> Result<TrustBundle, RotationError> {
         match &self.stage {
-            Stage::Settled { .. } => Err(RotationError::NotIntroduced),
-            Stage::Switched { .. } => Err(RotationError::UnderWay),
-            Stage::Introduced { signer, next } => {
+            RotationStage::Settled { .. } => Err(RotationError::NotIntroduced),
+            RotationStage::Switched { .. } => Err(RotationError::UnderWay),
+            RotationStage::Introduced { signer, next } => {
                 self.all(hosts, Prerequisite::Bundle)?;
-                Ok(self.step(Stage::Switched { signer: next.clone(), old: signer.clone() }))
+                Ok(self.step(RotationStage::Switched { signer: next.clone(), old: signer.clone() }))
             }
         }
     }
@@ -187,11 +188,11 @@ impl TrustBundle {
     /// Third step: stops trusting the old CA. `hosts` contains every host of the cluster.
     pub fn retire(&self, hosts: &HostReports) -> Result<TrustBundle, RotationError> {
         match &self.stage {
-            Stage::Settled { .. } => Err(RotationError::NotIntroduced),
-            Stage::Introduced { .. } => Err(RotationError::NotSwitched),
-            Stage::Switched { signer, .. } => {
+            RotationStage::Settled { .. } => Err(RotationError::NotIntroduced),
+            RotationStage::Introduced { .. } => Err(RotationError::NotSwitched),
+            RotationStage::Switched { signer, .. } => {
                 self.all(hosts, Prerequisite::Certificate)?;
-                Ok(self.step(Stage::Settled { signer: signer.clone() }))
+                Ok(self.step(RotationStage::Settled { signer: signer.clone() }))
             }
         }
     }
@@ -199,17 +200,21 @@ impl TrustBundle {
     /// Cancels the rotation, which is possible as long as the next CA has signed nothing.
     pub fn abandon(&self) -> Result<TrustBundle, RotationError> {
         match &self.stage {
-            Stage::Settled { .. } => Err(RotationError::NotIntroduced),
-            Stage::Switched { .. } => Err(RotationError::TooLate),
-            Stage::Introduced { signer, .. } => Ok(self.step(Stage::Settled { signer: signer.clone() })),
+            RotationStage::Settled { .. } => Err(RotationError::NotIntroduced),
+            RotationStage::Switched { .. } => Err(RotationError::TooLate),
+            RotationStage::Introduced { signer, .. } => {
+                Ok(self.step(RotationStage::Settled { signer: signer.clone() }))
+            }
         }
     }
 
     /// Whether hosts must replace a certificate of this CA, because the CA is about to be retired.
     pub fn supersedes(&self, authority: &CaCertificate) -> bool {
         match &self.stage {
-            Stage::Settled { signer } | Stage::Switched { signer, .. } => authority.pin() != signer.pin(),
-            Stage::Introduced { .. } => false,
+            RotationStage::Settled { signer } | RotationStage::Switched { signer, .. } => {
+                authority.pin() != signer.pin()
+            }
+            RotationStage::Introduced { .. } => false,
         }
     }
 
@@ -239,7 +244,7 @@ impl TrustBundle {
         Ok(Arc::new(roots))
     }
 
-    fn step(&self, stage: Stage) -> TrustBundle {
+    fn step(&self, stage: RotationStage) -> TrustBundle {
         TrustBundle { generation: self.generation + 1, stage }
     }
 
@@ -257,9 +262,9 @@ impl TrustBundle {
     /// Encodes a header line with generation and stage, then the certificates. The text contains no secrets.
     pub fn to_pem(&self) -> String {
         let stage = match &self.stage {
-            Stage::Settled { .. } => SETTLED,
-            Stage::Introduced { .. } => INTRODUCED,
-            Stage::Switched { .. } => SWITCHED,
+            RotationStage::Settled { .. } => SETTLED,
+            RotationStage::Introduced { .. } => INTRODUCED,
+            RotationStage::Switched { .. } => SWITCHED,
         };
         let mut text = Zeroizing::new(format!("{HEADER} {} {stage}\n", self.generation));
         for authority in self.cas() {
@@ -283,11 +288,11 @@ impl TrustBundle {
         if stage == SETTLED {
             let [signer] = document.exactly([pem::CERTIFICATE])?;
             let signer = CaCertificate::from_der(&signer)?;
-            return Ok(TrustBundle { generation, stage: Stage::Settled { signer } });
+            return Ok(TrustBundle { generation, stage: RotationStage::Settled { signer } });
         }
         let make = match stage {
-            INTRODUCED => |signer, next| Stage::Introduced { signer, next },
-            SWITCHED => |signer, old| Stage::Switched { signer, old },
+            INTRODUCED => |signer, next| RotationStage::Introduced { signer, next },
+            SWITCHED => |signer, old| RotationStage::Switched { signer, old },
             _ => return Err(unknown()),
         };
         let [signer, other] = document.exactly([pem::CERTIFICATE, pem::CERTIFICATE])?;

@@ -10,7 +10,7 @@ use proto::{
 use store::{State, TrustChange};
 use tonic::Status;
 use trust::{
-    bundle::{Stage, TrustBundle},
+    bundle::{RotationStage, TrustBundle},
     ca::CertificateAuthority,
     certificate::CaCertificate,
     validity::CA_LIFETIME,
@@ -40,9 +40,9 @@ impl ClusterService {
             generation: bundle.generation(),
             certificates: bundle.cas().into_iter().map(CaCertificate::to_pem).collect(),
             rotation: match bundle.stage() {
-                Stage::Settled { .. } => None,
-                Stage::Introduced { next, .. } => Some(rotation(false, next)),
-                Stage::Switched { old, .. } => Some(rotation(true, old)),
+                RotationStage::Settled { .. } => None,
+                RotationStage::Introduced { next, .. } => Some(rotation(false, next)),
+                RotationStage::Switched { old, .. } => Some(rotation(true, old)),
             },
         })
     }

@@ -20,7 +20,7 @@ use std::{
 use error_chain::chain;
 use image::Prepared;
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey, volume_names::is_anonymous};
-use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Stage, Temporary, Writers};
+use volumes::{CopyName, CopyStage, Error, Limit, Listed, LocalVolume, Temporary, Writers};
 
 use super::{
     CopyLock, Host,
@@ -182,9 +182,9 @@ impl Host {
             let key = assignment.volume_key(name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
             let stays_provisional = assignment.template.is_unwritten(name)
-                && self.volumes.stage(&copy_name(&key, *id)?)? == Stage::Provisional;
+                && self.volumes.stage(&copy_name(&key, *id)?)? == CopyStage::Provisional;
             if !stays_provisional {
-                self.set_stage(&key, *id, Stage::Used)?;
+                self.set_stage(&key, *id, CopyStage::Used)?;
             }
             Ok(lock)
         };
@@ -204,7 +204,7 @@ impl Host {
     ) -> Result<(LocalVolume, CopyLock<'_>), Error> {
         let (name, lock) = (copy_name(key, id)?, self.lock_copy(key, id, Access::Read)?);
         let path = self.volumes.path(&name);
-        match self.volumes.exists(&name)? && self.volumes.stage(&name)? != Stage::Partial {
+        match self.volumes.exists(&name)? && self.volumes.stage(&name)? != CopyStage::Partial {
             true => {
                 Ok((host_folders::open(&path, id)?.with_record(Some(self.volumes.record_path(&name))), lock))
             }
@@ -223,12 +223,16 @@ impl Host {
     }
 
     /// Creates the directory of a copy that is filled next, if it does not exist. Returns its path and its stage.
-    pub(crate) fn create_partial_copy(&self, key: &VolumeKey, id: CopyId) -> Result<(PathBuf, Stage), Error> {
+    pub(crate) fn create_partial_copy(
+        &self,
+        key: &VolumeKey,
+        id: CopyId,
+    ) -> Result<(PathBuf, CopyStage), Error> {
         let name = copy_name(key, id)?;
         Ok((self.volumes.create_partial(&name)?, self.volumes.stage(&name)?))
     }
 
-    pub(crate) fn set_stage(&self, key: &VolumeKey, id: CopyId, stage: Stage) -> Result<(), Error> {
+    pub(crate) fn set_stage(&self, key: &VolumeKey, id: CopyId, stage: CopyStage) -> Result<(), Error> {
         self.volumes.set_stage(&copy_name(key, id)?, stage)
     }
 
@@ -257,7 +261,7 @@ impl Host {
         if !self.volumes.exists(&name)? {
             return Ok(None);
         }
-        let data = (self.volumes.stage(&name)? != Stage::Partial).then_some(path);
+        let data = (self.volumes.stage(&name)? != CopyStage::Partial).then_some(path);
         Ok(Some(Replaced { data, host: self, name, _lock: lock }))
     }
 

@@ -17,7 +17,7 @@ use proto::v1::{
     backup_report::{Report, Skipped},
     relay_frame::Frame,
 };
-use volumes::{Compression, LocalVolume, Stage, Temporary, Writers};
+use volumes::{Compression, CopyStage, LocalVolume, Temporary, Writers};
 
 use super::{
     RelayStream, StreamError,
@@ -139,7 +139,7 @@ impl Job {
             let BackupSubject::Volume(key) = folder.subject.parse()? else { continue };
             let Some(old) = folder.replaces else { continue };
             let (path, stage) = self.host.create_partial_copy(&key, CopyId(folder.copy))?;
-            if stage == Stage::Partial
+            if stage == CopyStage::Partial
                 && let Some(old) = self.host.lock_for_replacing(&key, CopyId(old))?
             {
                 if let Some(data) = &old.data {
@@ -174,7 +174,7 @@ impl Job {
         let _no_starts = self.host.lock_exclusively(key, id)?;
         // An earlier attempt may have left a part of the data, or all of it.
         let (path, stage) = self.host.create_partial_copy(key, id)?;
-        if stage != Stage::Partial {
+        if stage != CopyStage::Partial {
             return Ok(());
         }
         // An earlier version of the agent starts containers without changing the stage.
@@ -183,7 +183,7 @@ impl Job {
         }
         // After a failure, the copy stays for the next attempt, until the leader discards it.
         self.fetch(folder, &path)?;
-        Ok(self.host.set_stage(key, id, Stage::Complete)?)
+        Ok(self.host.set_stage(key, id, CopyStage::Complete)?)
     }
 
     /// Sends the state, or the archive or the list of a part of a volume.

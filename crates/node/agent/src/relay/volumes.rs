@@ -12,7 +12,7 @@ use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
 };
-use volumes::{Compression, Entry, Error, Kind, Stage, Writers};
+use volumes::{Compression, CopyStage, Entry, Error, Kind, Writers};
 
 use super::{RelayStream, StreamError, on_thread};
 use crate::{
@@ -170,5 +170,5 @@ fn restore(host: &Host, key: &VolumeKey, id: CopyId, archive: Chunks) -> Result<
     let _no_starts = host.lock_exclusively(key, id)?;
     let (path, _) = host.create_partial_copy(key, id)?;
     volumes::restore_archive(archive, &path)?;
-    host.set_stage(key, id, Stage::Complete)
+    host.set_stage(key, id, CopyStage::Complete)
 }

@@ -234,7 +234,7 @@ mod tests {
     use model::{Phase, Timestamp};
 
     use super::*;
-    use agent_core::Stage;
+    use agent_core::ContainerStage;
 
     #[test]
     fn saved_records_survive_reopening() {
@@ -245,7 +245,7 @@ mod tests {
         let (mut one, two) = (entry::tests::record(1), entry::tests::record(2));
         ledger.save(&[Change::Put(Box::new(one.clone())), Change::Put(Box::new(two.clone()))]).unwrap();
         one.phase = Phase::Stopping;
-        one.containers[0].stage = Stage::BackingOff { until: Timestamp(99) };
+        one.containers[0].stage = ContainerStage::BackingOff { until: Timestamp(99) };
         ledger.save(&[Change::Put(Box::new(one.clone())), Change::Forget(two.id())]).unwrap();
         drop(ledger);
         let again = Ledger::open(&path).unwrap();

@@ -26,7 +26,7 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
     time::timeout,
 };
-use volumes::{Activity, Copying, Error, Progress, Source, Stage, Watched, Writers};
+use volumes::{Activity, CopyStage, Copying, Error, Progress, Source, Watched, Writers};
 
 use super::{Peers, remote::RemoteVolume};
 use crate::host::Host;
@@ -172,10 +172,10 @@ impl Copy {
         let (host, volume) = (&self.host, &order.volume);
         let _no_starts = host.lock_exclusively(volume, order.id)?;
         let (path, stage) = host.create_partial_copy(volume, order.id)?;
-        if stage == Stage::Used || host.runs_with_copy(order.id) {
+        if stage == CopyStage::Used || host.runs_with_copy(order.id) {
             return Err(Error::Used { path });
         }
-        if stage == Stage::Complete && writers == Writers::Running {
+        if stage == CopyStage::Complete && writers == Writers::Running {
             return Ok(Duration::ZERO);
         }
         let copying = match copying {
@@ -197,13 +197,15 @@ impl Copy {
             }
             *progressed.lock() = Instant::now();
             match (stage, activity) {
-                (Stage::Complete, Activity::Writing) => host.set_stage(volume, order.id, Stage::Partial),
+                (CopyStage::Complete, Activity::Writing) => {
+                    host.set_stage(volume, order.id, CopyStage::Partial)
+                }
                 _ => Ok(()),
             }
         };
         let report = copying.pass(&Watched { source, watch: &watch }, writers)?;
         if writers == Writers::Stopped {
-            host.set_stage(volume, order.id, Stage::Complete)?;
+            host.set_stage(volume, order.id, CopyStage::Complete)?;
         }
         Ok(report.duration)
     }

@@ -1,5 +1,5 @@
 use restic::Error;
-use volumes::{Owner, Stage, VolumeStore};
+use volumes::{CopyStage, Owner, VolumeStore};
 
 use crate::site::{PATH, Site, quiet};
 use crate::snapshot::assert_equal;
@@ -51,7 +51,7 @@ fn a_volume_that_fills_most_of_the_disk_is_restored_in_place_only_if_it_is_intac
 
     (0..2).for_each(|_| store.give_up(&old).unwrap());
     store.create(&old, Owner { uid: 0, gid: 0, mode: 0o755 }).unwrap();
-    assert!(matches!(store.set_stage(&old, Stage::Used), Err(volumes::Error::Partial { .. })));
+    assert!(matches!(store.set_stage(&old, CopyStage::Used), Err(volumes::Error::Partial { .. })));
     restore().unwrap();
     assert_equal(&site.root.join("then"), &target);
 }

@@ -10,14 +10,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::name::CopyName;
-use super::stage::Stage;
+use super::stage::CopyStage;
 use crate::error::{At, Error};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mark {
     /// Whether the removal of the directory has begun.
     pub(super) is_removing: bool,
-    pub(super) stage: Stage,
+    pub(super) stage: CopyStage,
     /// The project id by which the file system counts its size.
     pub(super) project: Option<u32>,
     /// Whether the project has ever had a limit. Other volumes do not need the programs that change limits.
@@ -92,10 +92,10 @@ impl Mark {
         // The names of all stages have the same length, so that overwriting one does not shift the following lines.
         let state = match self.stage {
             _ if self.is_removing => "removing",
-            Stage::Provisional => "nowrite",
-            Stage::Partial => "partial",
-            Stage::Complete => "written",
-            Stage::Used => "created",
+            CopyStage::Provisional => "nowrite",
+            CopyStage::Partial => "partial",
+            CopyStage::Complete => "written",
+            CopyStage::Used => "created",
         };
         let unlimited = if self.was_limited { "" } else { "unlimited\n" };
         let project = self.project.map(|project| format!("project {project}\n{unlimited}"));
@@ -108,10 +108,10 @@ impl Mark {
         let was_limited = project.is_some() && !text.lines().any(|line| line == "unlimited");
         let state = text.lines().next();
         let stage = match state {
-            Some("nowrite") => Stage::Provisional,
-            Some("partial") => Stage::Partial,
-            Some("written") => Stage::Complete,
-            _ => Stage::Used,
+            Some("nowrite") => CopyStage::Provisional,
+            Some("partial") => CopyStage::Partial,
+            Some("written") => CopyStage::Complete,
+            _ => CopyStage::Used,
         };
         Mark { is_removing: state == Some("removing"), stage, project, was_limited }
     }
@@ -124,12 +124,12 @@ mod tests {
     #[test]
     fn the_text_of_marks_is_stable() {
         for (text, is_removing, stage, project, was_limited) in [
-            ("created\n", false, Stage::Used, None, false),
-            ("nowrite\n", false, Stage::Provisional, None, false),
-            ("partial\n", false, Stage::Partial, None, false),
-            ("written\n", false, Stage::Complete, None, false),
-            ("removing\nproject 7\n", true, Stage::Used, Some(7), true),
-            ("created\nproject 7\nunlimited\n", false, Stage::Used, Some(7), false),
+            ("created\n", false, CopyStage::Used, None, false),
+            ("nowrite\n", false, CopyStage::Provisional, None, false),
+            ("partial\n", false, CopyStage::Partial, None, false),
+            ("written\n", false, CopyStage::Complete, None, false),
+            ("removing\nproject 7\n", true, CopyStage::Used, Some(7), true),
+            ("created\nproject 7\nunlimited\n", false, CopyStage::Used, Some(7), false),
         ] {
             let mark = Mark { is_removing, stage, project, was_limited };
             assert_eq!((Mark::parse(text), mark.to_text().as_str()), (mark, text));

@@ -14,7 +14,7 @@ use super::{CopyName, Owner, VolumeStore};
 use crate::error::{At, Error};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum CopyStage {
     /// No container has changed the files of the deploys, as far as is known. The node may delete the copy.
     Provisional,
     /// The content is incomplete.
@@ -27,37 +27,37 @@ pub enum Stage {
 }
 
 impl VolumeStore {
-    /// Creates an empty directory in [`Stage::Partial`], and returns its path. An existing one is not changed.
+    /// Creates an empty directory in [`CopyStage::Partial`], and returns its path. An existing one is not changed.
     pub fn create_partial(&self, name: &CopyName) -> Result<PathBuf, Error> {
         // The source or the archive has the real owner and permissions.
-        self.create_in(Stage::Partial, name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o700 }))
+        self.create_in(CopyStage::Partial, name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o700 }))
     }
 
-    pub fn stage(&self, name: &CopyName) -> Result<Stage, Error> {
+    pub fn stage(&self, name: &CopyName) -> Result<CopyStage, Error> {
         let _changes = self.changes.lock();
         Ok(self.mark(name)?.stage)
     }
 
-    /// Changes the stage durably. [`Stage::Used`] is final, and a partial copy cannot reach it.
-    pub fn set_stage(&self, name: &CopyName, stage: Stage) -> Result<(), Error> {
+    /// Changes the stage durably. [`CopyStage::Used`] is final, and a partial copy cannot reach it.
+    pub fn set_stage(&self, name: &CopyName, stage: CopyStage) -> Result<(), Error> {
         // Checked without the lock: every container start calls this, and should not wait while another volume is
         // created.
-        if stage == Stage::Used && self.mark(name)?.stage == Stage::Used {
+        if stage == CopyStage::Used && self.mark(name)?.stage == CopyStage::Used {
             return Ok(());
         }
         let _changes = self.changes.lock();
         let (mark, path) = (self.mark(name)?, self.path(name));
         match (mark.stage, stage) {
             (from, to) if from == to => Ok(()),
-            (Stage::Used, _) => Err(Error::Used { path }),
-            (Stage::Partial, Stage::Used) => {
+            (CopyStage::Used, _) => Err(Error::Used { path }),
+            (CopyStage::Partial, CopyStage::Used) => {
                 Err(Error::Partial { path, mark: self.marks.directory().join(name.as_str()) })
             }
-            (Stage::Complete, Stage::Used) => {
+            (CopyStage::Complete, CopyStage::Used) => {
                 self.receive_record(name)?;
                 self.marks.overwrite(name, &Mark { stage, ..mark })
             }
-            (Stage::Provisional | Stage::Partial | Stage::Complete, _) => {
+            (CopyStage::Provisional | CopyStage::Partial | CopyStage::Complete, _) => {
                 self.marks.overwrite(name, &Mark { stage, ..mark })
             }
         }
@@ -66,14 +66,14 @@ impl VolumeStore {
     /// Deletes the data of a copy. It stays as an empty partial one, so that no replica takes it for a new volume.
     pub fn give_up(&self, name: &CopyName) -> Result<(), Error> {
         let changes = self.changes.lock();
-        self.marks.write(name, &Mark { stage: Stage::Partial, ..self.mark(name)? })?;
+        self.marks.write(name, &Mark { stage: CopyStage::Partial, ..self.mark(name)? })?;
         drop(changes);
         self.clear_partial(name)
     }
 
     /// Deletes the content of a copy if it is partial. The directory stays, so that nothing creates it as a new volume.
     pub fn clear_partial(&self, name: &CopyName) -> Result<(), Error> {
-        if self.stage(name)? != Stage::Partial {
+        if self.stage(name)? != CopyStage::Partial {
             return Ok(());
         }
         let path = self.path(name);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
-use volumes::{CopyName, Error, Limit, Owner, Stage, VolumeStore};
+use volumes::{CopyName, CopyStage, Error, Limit, Owner, VolumeStore};
 
 use crate::sources::wait_until;
 
@@ -107,12 +107,12 @@ fn only_partial_copies_are_cleared_and_only_complete_ones_are_used() {
     // A prepared successor creates the same directory.
     store.create(&db, OWNER).unwrap();
     assert!(is_partial() && !survives_clearing());
-    assert!(matches!(store.set_stage(&db, Stage::Used), Err(Error::Partial { .. })));
-    store.set_stage(&db, Stage::Complete).unwrap();
+    assert!(matches!(store.set_stage(&db, CopyStage::Used), Err(Error::Partial { .. })));
+    store.set_stage(&db, CopyStage::Complete).unwrap();
     assert!(!is_partial() && survives_clearing());
-    store.set_stage(&db, Stage::Used).unwrap();
+    store.set_stage(&db, CopyStage::Used).unwrap();
     store.create_partial(&db).unwrap();
-    assert!(matches!(store.set_stage(&db, Stage::Partial), Err(Error::Used { .. })));
+    assert!(matches!(store.set_stage(&db, CopyStage::Partial), Err(Error::Used { .. })));
     assert!(!is_partial() && survives_clearing());
     // Files without a mark are somebody's data as well.
     fs::remove_file(dir.path().join("marks/db.1")).unwrap();

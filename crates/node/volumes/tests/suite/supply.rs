@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use tempfile::TempDir;
 use volumes::{
-    Checkout, Compression, CopyName, Copying, LocalVolume, Owner, Skipped, Stage, Supply, VolumeStore,
+    Checkout, Compression, CopyName, CopyStage, Copying, LocalVolume, Owner, Skipped, Supply, VolumeStore,
     Writers,
 };
 
@@ -39,7 +39,7 @@ impl Volume {
         self.name = "data.2".parse().unwrap();
         self.path = self.store.create_partial(&self.name).unwrap();
         transfer(source, &self.path);
-        for stage in [Stage::Complete, Stage::Used] {
+        for stage in [CopyStage::Complete, CopyStage::Used] {
             self.store.set_stage(&self.name, stage).unwrap();
         }
     }

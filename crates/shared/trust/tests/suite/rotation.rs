@@ -3,7 +3,8 @@
 use model::{ClusterId, HostTrust, NodeId, Timestamp};
 use trust::{
     bundle::{
-        BundleUpdateError, HostReports, Prerequisite, RotationError, Stage, TrustBundle, TrustTextError,
+        BundleUpdateError, HostReports, Prerequisite, RotationError, RotationStage, TrustBundle,
+        TrustTextError,
     },
     ca::CertificateAuthority,
     certificate::CaCertificate,
@@ -131,7 +132,7 @@ fn bundle_survives_encoding() {
     assert!(
         settled.to_pem().starts_with("wharf-trust 1 generation 1 settled\n-----BEGIN CERTIFICATE-----\n")
     );
-    assert!(matches!(introduced.stage(), Stage::Introduced { signer, .. } if *signer == old));
+    assert!(matches!(introduced.stage(), RotationStage::Introduced { signer, .. } if *signer == old));
 
     for (from, to) in [("trust 1", "trust 2"), ("generation 2", "generation x"), ("introduced", "replaced")] {
         let refused = TrustBundle::from_pem(&introduced.to_pem().replace(from, to)).unwrap_err();

@@ -7,7 +7,7 @@
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
-use agent_core::{ContainerId, ContainerRecord, ContainerStatus, Inventory, Record, Stage};
+use agent_core::{ContainerId, ContainerRecord, ContainerStage, ContainerStatus, Inventory, Record};
 use model::{Assignment, Name, Phase, ReplicaId, RestartWhen, Timestamp};
 
 use crate::host::{Host, HostError};
@@ -58,12 +58,12 @@ fn record(
         Some(attempt) => ContainerRecord {
             attempt: *attempt,
             restarts: attempt.saturating_sub(1),
-            stage: Stage::Starting,
+            stage: ContainerStage::Starting,
             ..ContainerRecord::default()
         },
         // The main container may have run and been discarded. The adoption then finds an unknown exit.
         None if is_attempt && index == main && attempts[..inits].iter().all(Option::is_none) => {
-            ContainerRecord { attempt: 1, stage: Stage::Starting, ..ContainerRecord::default() }
+            ContainerRecord { attempt: 1, stage: ContainerStage::Starting, ..ContainerRecord::default() }
         }
         // A container without an attempt has either completed or waits for its start.
         None => {
@@ -72,7 +72,7 @@ fn record(
                 || (index < main
                     && template.sidecars[index - inits].restart.unwrap_or(template.restart.when)
                         != RestartWhen::Always);
-            let stage = if later && may_end { Stage::Ended } else { Stage::Waiting };
+            let stage = if later && may_end { ContainerStage::Ended } else { ContainerStage::Waiting };
             ContainerRecord { stage, ..ContainerRecord::default() }
         }
     };
@@ -93,7 +93,7 @@ mod tests {
     use crate::compile::tests::{assignment, container};
 
     /// In `found`, `main.3` is running and `-main.3` has exited. The replica also has an init container and a sidecar.
-    fn stages(found: &[&str], when: RestartWhen) -> Option<Vec<(u32, Stage)>> {
+    fn stages(found: &[&str], when: RestartWhen) -> Option<Vec<(u32, ContainerStage)>> {
         stages_of(found, when, None)
     }
 
@@ -101,7 +101,7 @@ mod tests {
         found: &[&str],
         when: RestartWhen,
         attempt: Option<AttemptRules>,
-    ) -> Option<Vec<(u32, Stage)>> {
+    ) -> Option<Vec<(u32, ContainerStage)>> {
         let mut assignment = Assignment { attempt, ..assignment(&container("main")) };
         let template = Arc::make_mut(&mut assignment.template);
         (template.init, template.sidecars) = (vec![container("fetch")], vec![container("proxy")]);
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn main_container_of_an_attempt_waits_only_if_it_cannot_have_run() {
-        use Stage::{Ended, Starting, Waiting};
+        use ContainerStage::{Ended, Starting, Waiting};
         let stages = |found| stages_of(found, RestartWhen::Never, Some(AttemptRules::default()));
         assert_eq!(stages(&["fetch.1"]), Some(vec![(1, Starting), (0, Waiting), (0, Waiting)]));
         assert_eq!(stages(&["proxy.1"]), Some(vec![(0, Ended), (1, Starting), (1, Starting)]));
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn rebuilds_stages_from_running_and_exited_containers() {
-        use Stage::{Ended, Starting, Waiting};
+        use ContainerStage::{Ended, Starting, Waiting};
         let always = RestartWhen::Always;
         assert_eq!(stages(&[], always), None);
         assert_eq!(stages(&["-main.2"], always), None, "there is nothing to take over");

@@ -3,7 +3,7 @@
 //! The assignment and the observed state use their wire messages. State that only the agent knows has its own messages
 //! here. Their field numbers must never be reused.
 
-use agent_core::{ContainerRecord, Record, Stage};
+use agent_core::{ContainerRecord, ContainerStage, Record};
 use model::{Assignment, FeatureLevel, Millis, RevisionNumber, Timeline, Timestamp};
 use prost::Message;
 use proto::{DecodeError, table, v1};
@@ -183,7 +183,7 @@ table::conversions! {
 }
 
 table::oneofs! {
-    Stage as StageEntry {
+    ContainerStage as StageEntry {
         Waiting => Waiting(Empty),
         Starting => Starting(Empty),
         Running {
@@ -259,9 +259,9 @@ pub(super) mod tests {
                 failures: 4,
             }),
             image_timing: model::CheckTiming { start_period: Some(Millis(5)), ..Default::default() },
-            stage: Stage::Running { pid: 77, since: Timestamp(8), started_up: true, ready: false },
+            stage: ContainerStage::Running { pid: 77, since: Timestamp(8), started_up: true, ready: false },
         };
-        record.containers[1].stage = Stage::Ended;
+        record.containers[1].stage = ContainerStage::Ended;
         record
     }
 
@@ -269,7 +269,11 @@ pub(super) mod tests {
     fn decodes_encoded_records() {
         let record = record(5);
         assert_eq!(decode(&encode(&record)).unwrap(), record);
-        for stage in [Stage::Waiting, Stage::Starting, Stage::BackingOff { until: Timestamp(0) }] {
+        for stage in [
+            ContainerStage::Waiting,
+            ContainerStage::Starting,
+            ContainerStage::BackingOff { until: Timestamp(0) },
+        ] {
             let mut other = record.clone();
             other.containers[1].stage = stage;
             assert_eq!(decode(&encode(&other)).unwrap(), other);

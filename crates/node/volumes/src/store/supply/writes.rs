@@ -15,32 +15,32 @@ use super::plan::{Content, Record};
 use super::{CopyName, VolumeStore, look};
 use crate::error::{At, Error};
 use crate::tree::Tree;
-use crate::{Owner, Stage};
+use crate::{CopyStage, Owner};
 
 /// Covers the coarse clock of file systems.
 const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 
 impl VolumeStore {
-    /// Like [`VolumeStore::create_with`], in [`Stage::Provisional`].
+    /// Like [`VolumeStore::create_with`], in [`CopyStage::Provisional`].
     pub fn create_provisional(
         &self,
         name: &CopyName,
         fill: impl FnOnce(&Path) -> io::Result<Owner>,
     ) -> Result<(), Error> {
-        self.create_in(Stage::Provisional, name, fill).map(drop)
+        self.create_in(CopyStage::Provisional, name, fill).map(drop)
     }
 
     /// Returns the provisional copies, which [`VolumeStore::list`] omits.
     pub fn provisional(&self) -> Result<Vec<CopyName>, Error> {
         let marks = self.marks.all()?.into_iter();
-        let marks = marks.filter(|(_, mark)| mark.stage == Stage::Provisional && !mark.is_removing);
+        let marks = marks.filter(|(_, mark)| mark.stage == CopyStage::Provisional && !mark.is_removing);
         Ok(marks.map(|(name, _)| name).collect())
     }
 
     /// Makes a provisional copy an ordinary one if a container has changed it. Returns whether it is ordinary now. Files
     /// that were not touched since an earlier call began, at `checked_at`, are not read again.
     pub fn keep_if_written(&self, name: &CopyName, checked_at: Option<SystemTime>) -> Result<bool, Error> {
-        if self.stage(name)? != Stage::Provisional {
+        if self.stage(name)? != CopyStage::Provisional {
             return Ok(true);
         }
         let since = checked_at.and_then(|at| (at - CLOCK_MARGIN).duration_since(UNIX_EPOCH).ok());
@@ -53,7 +53,7 @@ impl VolumeStore {
         let is_written = self.is_written(name, since)?;
         drop(drafts);
         if is_written {
-            self.set_stage(name, Stage::Used)?;
+            self.set_stage(name, CopyStage::Used)?;
         }
         Ok(is_written)
     }

@@ -29,7 +29,7 @@ use crate::{
     output::{eprint, say},
     signals::with_cleanup,
 };
-use checks::{BOOT_LABEL, CORDON_LABEL, REASON, Stage};
+use checks::{BOOT_LABEL, CORDON_LABEL, REASON, RebootProgress};
 
 const PRINT_BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 /// The time for which a host and the services have to be healthy.
@@ -43,7 +43,7 @@ struct Turn {
     host: Remote,
     name: String,
     node: Option<NodeId>,
-    stage: Stage,
+    stage: RebootProgress,
     /// The services that the plan names as down during the reboot.
     interrupted: BTreeSet<ServiceKey>,
 }
@@ -104,7 +104,8 @@ impl Run<'_> {
             let host = cluster.open(&members, named, &args.options.from).await?;
             let destination = &host.destination;
             let node = members.node_of(&host.facts);
-            let stage = node.map_or(Stage::Due, |it| checks::stage(it, &host.facts.boot_id, status.now));
+            let stage =
+                node.map_or(RebootProgress::Due, |it| checks::stage(it, &host.facts.boot_id, status.now));
             obstacles.extend(obstacle(&host, &members, stage).map(|it| format!("{destination}: {it}")));
             let (name, node) =
                 (members.name_of(&host.facts).unwrap_or(named), node.map(|it| it.node.info.id));
@@ -118,10 +119,13 @@ impl Run<'_> {
             vec![format!("reboot hosts of {}{}", cluster.title(&members), command.unwrap_or_default())];
         let losses = host_loss::predict(&mut cluster.client.clone(), Vec::new()).await?;
         for turn in &mut turns {
-            let done =
-                if turn.stage == Stage::Rebooted { " was rebooted by an interrupted command" } else { "" };
+            let done = if turn.stage == RebootProgress::Rebooted {
+                " was rebooted by an interrupted command"
+            } else {
+                ""
+            };
             plan.push(format!("  {} ({}){done}", turn.name, turn.host.destination));
-            if turn.stage != Stage::Rebooted {
+            if turn.stage != RebootProgress::Rebooted {
                 let drain = self.forecast(turn.node).await?;
                 let stuck = checks::stuck_members(&status, turn.node, &drain);
                 obstacles.extend(stuck.map(|reason| format!("{}: {reason}", turn.host.destination)));
@@ -143,9 +147,9 @@ impl Run<'_> {
 
     async fn take(&self, turn: &Turn) -> Result<(), Failure> {
         let (Turn { host, name, .. }, before) = (turn, self.status().await?);
-        if turn.stage != Stage::Rebooted {
+        if turn.stage != RebootProgress::Rebooted {
             self.empty(turn).await?;
-            if let Some(command) = self.args.run.as_ref().filter(|_| turn.stage == Stage::Due) {
+            if let Some(command) = self.args.run.as_ref().filter(|_| turn.stage == RebootProgress::Due) {
                 say(format_args!("running the command on {name}"));
                 let script = "c=$(cat); DEBIAN_FRONTEND=noninteractive sh -c \"$c\" >&2";
                 host.run(script, command.as_bytes()).await?;
@@ -170,7 +174,7 @@ impl Run<'_> {
     async fn empty(&self, turn: &Turn) -> Result<(), Failure> {
         if let Some(node) = turn.node {
             say(format_args!("draining {}", turn.name));
-            self.closed.set(Some(node).filter(|_| turn.stage == Stage::Due));
+            self.closed.set(Some(node).filter(|_| turn.stage == RebootProgress::Due));
             let scheduling = self.node(node).await?.node.scheduling;
             if let Scheduling::Cordoned { reason, .. } = &scheduling {
                 self.label(node, CORDON_LABEL, Some(checks::as_label(reason.as_deref()))).await?;
@@ -210,7 +214,7 @@ impl Run<'_> {
             "[ $(cat) != $({PRINT_BOOT_ID}) ] || said=$(systemctl reboot 2>&1) || echo refused: $said"
         );
         let answer = host.run(&script, boot.as_bytes()).await.unwrap_or_default();
-        if answer.starts_with("refused:") && *stage == Stage::Due {
+        if answer.starts_with("refused:") && *stage == RebootProgress::Due {
             self.closed.set(closed);
             if let Some(node) = node {
                 self.label(*node, BOOT_LABEL, None).await?;
@@ -282,12 +286,12 @@ impl Run<'_> {
     }
 }
 
-fn obstacle(Remote { facts, .. }: &Remote, members: &Members, stage: Stage) -> Option<String> {
+fn obstacle(Remote { facts, .. }: &Remote, members: &Members, stage: RebootProgress) -> Option<String> {
     let mut daemons =
         members.server_of(facts).and(facts.server).into_iter().chain(members.node_of(facts).and(facts.agent));
     if members.name_of(facts).is_none() {
         Some("it is not a host of this cluster".to_owned())
-    } else if stage != Stage::Due {
+    } else if stage != RebootProgress::Due {
         None
     } else if own_boot_id().is_some_and(|own| own.trim() == facts.boot_id.trim()) {
         Some("this command runs there, and would end with it; run it on another machine".to_owned())

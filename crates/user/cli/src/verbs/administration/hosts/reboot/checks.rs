@@ -27,19 +27,19 @@ pub fn is_own_drain(node: &NodeView) -> bool {
 
 /// How far an interrupted command has come with a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum RebootProgress {
     Due,
     /// The command of the user has run, and the host may be shutting down.
     Requested,
     Rebooted,
 }
 
-pub fn stage(node: &NodeView, boot_id: &str, now: Timestamp) -> Stage {
+pub fn stage(node: &NodeView, boot_id: &str, now: Timestamp) -> RebootProgress {
     let noted = node.labels.get(BOOT_LABEL).and_then(|label| label.split_once(' '));
     match noted.filter(|(_, at)| at.parse().is_ok_and(|at| now.since(Timestamp(at)) < CONTINUES_FOR)) {
-        None => Stage::Due,
-        Some((earlier, _)) if earlier == boot_id.trim() => Stage::Requested,
-        Some(_) => Stage::Rebooted,
+        None => RebootProgress::Due,
+        Some((earlier, _)) if earlier == boot_id.trim() => RebootProgress::Requested,
+        Some(_) => RebootProgress::Rebooted,
     }
 }
 
