@@ -235,6 +235,41 @@ fn section_names(manifest: &str, section: &str) -> BTreeSet<String> {
     section.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')).map(name).collect()
 }
 
+struct Crate {
+    /// `None` outside of [`GROUPS`].
+    group: Option<&'static str>,
+    folder: PathBuf,
+    /// The names of its normal dependencies.
+    dependencies: BTreeSet<String>,
+}
+
+impl Crate {
+    fn is_pure(&self) -> bool {
+        PURE.iter().any(|sources| crates().join(sources) == self.folder.join("src"))
+    }
+}
+
+/// Returns the crates of the workspace by their names.
+fn workspace() -> BTreeMap<String, Crate> {
+    let mut all = BTreeMap::new();
+    for group in GROUPS.map(Some).into_iter().chain([None]) {
+        for entry in fs::read_dir(crates().join(group.unwrap_or_default())).expect("a group") {
+            let folder = entry.expect("an entry").path();
+            let Ok(manifest) = fs::read_to_string(folder.join("Cargo.toml")) else { continue };
+            let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            assert!(
+                manifest.contains(&format!("name = \"{name}\"")),
+                "{name} has another name than its folder"
+            );
+            all.insert(
+                name,
+                Crate { group, folder, dependencies: section_names(&manifest, "[dependencies]") },
+            );
+        }
+    }
+    all
+}
+
 #[test]
 fn crates_have_only_allowed_dependencies() {
     let arrows: BTreeMap<&str, BTreeSet<&str>> =
@@ -329,8 +364,10 @@ fn owner(sources: &Path, name: &str) -> String {
         let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_');
         let words: Vec<&str> = words.filter(|word| !["", "crate", "self"].contains(word)).collect();
         match words[..] {
-            [.., "mod", module] if module == name => return module.to_owned(),
-            ["pub", "use", module, ref names @ ..] if names.contains(&name) => return module.to_owned(),
+            [.., "mod", module] if module == name => return Some(module.to_owned()),
+            ["pub", "use", module, ref names @ ..] if names.contains(&name) => {
+                return Some(module.to_owned());
+            }
             _ => {}
         }
     }
@@ -468,7 +505,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "control/deploys/value_sets.rs",
     "control/data/volumes.rs",
     "monitoring/cluster.rs",
-    "leader/notifications/courier.rs",
+    "leader/notifications/sender.rs",
     "leader/backups/mod.rs",
     "leader/dns_records.rs",
     "leader/full_disks.rs",

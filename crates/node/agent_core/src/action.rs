@@ -93,7 +93,7 @@ pub enum Volumes {
     Removed,
     /// The replica will start again and needs its data.
     Kept,
-    /// The data is copied to the [`Assignment::heirs`] first.
+    /// The data is copied to the [`Assignment::inheriting_volumes`] first.
     HandedOver(Box<Assignment>),
 }
 

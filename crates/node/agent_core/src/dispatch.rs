@@ -63,7 +63,7 @@ impl Core {
         for assignment in changed {
             touched.insert(assignment.replica);
             match self.replicas.get_mut(&assignment.replica) {
-                // A replica's volumes never change, except for heirs.
+                // A replica's volumes never change, except for those that inherit its files.
                 Some(replica) => {
                     MemberStart::follow(&mut replica.record.assignment.template, &assignment.template);
                     replica.record.dropped = false;

@@ -132,7 +132,9 @@ impl Replica {
     fn volumes(&self) -> Volumes {
         let assignment = &self.record.assignment;
         match (assignment.desired, self.permission) {
-            _ if assignment.heirs().next().is_some() => Volumes::HandedOver(Box::new(assignment.clone())),
+            _ if assignment.inheriting_volumes().next().is_some() => {
+                Volumes::HandedOver(Box::new(assignment.clone()))
+            }
             (Desired::Stopped, _) => Volumes::Removed,
             (_, RunPermission::ShuttingDown(ShutdownReason::Agent)) if !self.keeps_files() => {
                 Volumes::Removed

@@ -78,7 +78,7 @@ fn contested_volume(replica: &Replica, other: &Assignment) -> Option<Name> {
     one.copies().find(is_contested).map(|(own, _)| own.key.name)
 }
 
-/// Returns a volume that another replica may still fill with its files. That replica need not know its heirs yet: they
+/// Returns a volume that another replica may still fill with its files. That replica need not know these volumes yet: they
 /// come with its stop, which the control plane delays until the other nodes have drained it.
 fn inherited_volume(replica: &Replica, other: &Replica) -> Option<Name> {
     let (new, old) = (&replica.record.assignment, &other.record.assignment);

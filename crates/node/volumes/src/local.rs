@@ -29,7 +29,7 @@ const MESSAGE_BYTES: usize = 512 << 10;
 /// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The name under which the record of a copy travels among its files (see `store::supply`).
+/// The name under which the record of a copy travels among its files (see `store::project_files`).
 pub(crate) const RECORD: &str = ".wharf-supplied";
 
 /// The directory of a volume on this host, as the source of a copy or an archive.

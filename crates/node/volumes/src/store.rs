@@ -19,8 +19,8 @@ mod folders;
 mod limit;
 mod marks;
 mod name;
+mod project_files;
 mod stage;
-mod supply;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -41,8 +41,8 @@ pub use deletion::Temporary;
 pub use filling::Claim;
 pub use limit::Limit;
 pub use name::CopyName;
+pub use project_files::{Checkout, ProjectFiles, Skipped};
 pub use stage::CopyStage;
-pub use supply::{Checkout, Skipped, Supply};
 
 const NEW: &str = ".new";
 

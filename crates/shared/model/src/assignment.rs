@@ -16,7 +16,7 @@ pub struct Assignment {
     pub revision: RevisionNumber,
     pub desired: Desired,
     pub template: Arc<ReplicaTemplate>,
-    /// The copies of its volumes on this node, by their names. See also [`Assignment::heirs`].
+    /// The copies of its volumes on this node, by their names. See also [`Assignment::inheriting_volumes`].
     pub volumes: BTreeMap<Name, CopyId>,
     /// Set if the replica is an attempt of a run.
     pub attempt: Option<AttemptRules>,

@@ -1,7 +1,7 @@
 //! The mounts of a container.
 //!
 //! Each has a target of its own, with one exception: files of a config, a secret or an image can have the target of a
-//! volume. They then *supply* it: the node copies them into the volume instead of mounting them.
+//! volume. They are then *project files*: the node copies them into the volume instead of mounting them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,16 +194,16 @@ pub struct FileAccess {
 
 impl ContainerSpec {
     /// Returns the files that are copied into a mounted volume.
-    pub fn supply_of(&self, volume: &Mount) -> Option<&Mount> {
+    pub fn project_files_for(&self, volume: &Mount) -> Option<&Mount> {
         let Mount::Volume { target, .. } = volume else { return None };
         self.mounts.iter().find(|mount| mount.has_files() && mount.target() == target)
     }
 
     /// Whether the files of a mount are copied into a volume.
-    pub fn is_supply(&self, files: &Mount) -> bool {
-        let is_supplied =
+    pub fn is_copied_into_volume(&self, files: &Mount) -> bool {
+        let has_project_files =
             |mount: &Mount| matches!(mount, Mount::Volume { target, .. } if target == files.target());
-        files.has_files() && self.mounts.iter().any(is_supplied)
+        files.has_files() && self.mounts.iter().any(has_project_files)
     }
 
     /// Iterates over the image of the container and those that it mounts.
@@ -228,7 +228,7 @@ impl ContainerSpec {
     pub(crate) fn keeps_files(&self) -> bool {
         self.mounts.iter().any(|mount| match mount {
             Mount::HostPath { pin, .. } => pin.is_some(),
-            Mount::Values { access, .. } => !access.is_empty() || self.is_supply(mount),
+            Mount::Values { access, .. } => !access.is_empty() || self.is_copied_into_volume(mount),
             Mount::Image { .. } => true,
             Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } => false,
         })

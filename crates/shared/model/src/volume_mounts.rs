@@ -63,7 +63,7 @@ impl ReplicaTemplate {
 impl Assignment {
     /// Iterates over the volumes that get the files in the `VOLUME` paths of a stopped replica, which does not mount
     /// them.
-    pub fn heirs(&self) -> impl Iterator<Item = &Name> {
+    pub fn inheriting_volumes(&self) -> impl Iterator<Item = &Name> {
         self.volumes
             .keys()
             .filter(|name| volume_names::is_anonymous(name) && !self.template.mounts_volume(name))

@@ -75,10 +75,10 @@ impl State {
         name: &Name,
         node: NodeId,
     ) -> Option<CopyId> {
-        let own = supplies(template, name);
+        let own = project_files(template, name);
         let may_join = |other: &Replica| {
             self.template_of(other).is_some_and(|theirs| {
-                let files = supplies(&theirs, name);
+                let files = project_files(&theirs, name);
                 let differs =
                     files.iter().any(|(path, one)| own.iter().any(|(at, other)| at == path && other != one));
                 theirs.shares(name) && !differs
@@ -92,11 +92,11 @@ impl State {
 }
 
 /// Returns the files that a replica copies into a volume, without their targets, and each with its place in the volume.
-fn supplies<'a>(template: &'a ReplicaTemplate, volume: &Name) -> Vec<(Option<&'a str>, Mount)> {
+fn project_files<'a>(template: &'a ReplicaTemplate, volume: &Name) -> Vec<(Option<&'a str>, Mount)> {
     let mut all = Vec::new();
     for container in template.containers() {
         for mount in container.mounts.iter().filter(|mount| mount.on_write_volume() == Some(volume)) {
-            let mut files = container.supply_of(mount).cloned();
+            let mut files = container.project_files_for(mount).cloned();
             if let Some(Mount::Values { target, .. } | Mount::Image { target, .. }) = &mut files {
                 target.clear();
             }

@@ -128,7 +128,7 @@ impl State {
     /// Returns a path with data that the replicas of an earlier revision would not see, because it was no volume then.
     pub fn data_hidden_by(&self, service: &Service, earlier: &ReplicaTemplate) -> Option<&str> {
         // An apply creates the volumes that inherit files, together with its revision. Placements create the others.
-        let is_heir = |name: &Name| {
+        let inherits_files = |name: &Name| {
             let volume = self.volumes.get(&VolumeKey::of_slot(&service.key, Slot::FIRST, name));
             volume.is_some_and(|it| {
                 self.revisions(&service.key).any(|revision| revision.created_at == it.created_at)
@@ -137,7 +137,9 @@ impl State {
         let is_hidden = |mount: &&Mount| match earlier.mounts().find(|old| old.target() == mount.target()) {
             None => {
                 !is_expendable(mount.target())
-                    && mount.volume().is_some_and(|name| volume_names::is_anonymous(name) && is_heir(name))
+                    && mount
+                        .volume()
+                        .is_some_and(|name| volume_names::is_anonymous(name) && inherits_files(name))
             }
             Some(old) => {
                 let Mount::HostPath { pin: Some(name), .. } = mount else { return false };
@@ -149,8 +151,8 @@ impl State {
         self.target_template(service)?.mounts().find(is_hidden).map(Mount::target)
     }
 
-    /// Iterates over the copies that inherit files when a replica stops. See [`model::Assignment::heirs`].
-    pub fn heirs_of(&self, replica: &Replica) -> impl Iterator<Item = (Name, CopyId)> {
+    /// Iterates over the copies that inherit files when a replica stops. See [`model::Assignment::inheriting_volumes`].
+    pub fn inheriting_volumes_of(&self, replica: &Replica) -> impl Iterator<Item = (Name, CopyId)> {
         let service = self.service(&replica.service).filter(|_| replica.run.is_none());
         let keeping = service.filter(|service| service.spec.image_volumes == ImageVolumes::Keep);
         let own = keeping.into_iter().flat_map(|service| service.spec.template.own_volumes());

@@ -4,7 +4,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `verbs` | one file per command |
+//! | `verbs` | one file per command, in folders by subject |
 //! | `wait` | waiting for rollouts, and the reasons of failures |
 //! | `manifests`, `credentials` | the manifests, Compose files and secrets that commands read |
 //! | `connect`, `lookup`, `host_name` | connections through the crate `client`; names with two meanings; the name of this machine |

@@ -157,7 +157,7 @@ fn assignment(
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;
     let mut volumes = replica.volumes.clone();
-    volumes.extend(state.heirs_of(replica).filter(|_| desired == Desired::Stopped));
+    volumes.extend(state.inheriting_volumes_of(replica).filter(|_| desired == Desired::Stopped));
     let mut template = state.template_of(replica)?.with_copies(&replica.volumes);
     if template.written_volumes().next().is_some() {
         template =

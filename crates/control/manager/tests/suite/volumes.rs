@@ -542,7 +542,7 @@ fn replica_that_was_replaced_earlier_hands_no_files_over() {
     test.run("bye n1; hello n1; advance 6s");
     let assigned = test.script.cluster.agents[&NodeId(1)].assigned.values();
     let stopped = assigned.filter(|one| one.desired == Desired::Stopped);
-    let mut heirs = Vec::from_iter(stopped.map(|one| (one.revision.0, one.heirs().count())));
+    let mut heirs = Vec::from_iter(stopped.map(|one| (one.revision.0, one.inheriting_volumes().count())));
     heirs.sort_unstable();
     assert_eq!(heirs, [(1, 0), (2, 1)]);
 }

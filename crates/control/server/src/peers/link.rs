@@ -58,10 +58,12 @@ impl Link {
             queued,
             is_connected: is_connected.clone(),
         };
-        let courier =
+        let snapshots_task =
             SnapshotSender { ends, address: address.clone(), find_endpoint, sink, queued: queued_snapshots };
-        let tasks =
-            [runtime.spawn(messages_task.run()).abort_handle(), runtime.spawn(courier.run()).abort_handle()];
+        let tasks = [
+            runtime.spawn(messages_task.run()).abort_handle(),
+            runtime.spawn(snapshots_task.run()).abort_handle(),
+        ];
         Link { address, messages, snapshots, is_connected, tasks }
     }
 

@@ -42,8 +42,12 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
         let access = if asked_by.container.read_only_rootfs { "ro" } else { "rw" };
         mounts.push(bind(target, file, &["bind", access, "nosuid", "nodev", "noexec"])?);
     }
-    let mut asked: Vec<&Mount> =
-        asked_by.container.mounts.iter().filter(|mount| !asked_by.container.is_supply(mount)).collect();
+    let mut asked: Vec<&Mount> = asked_by
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| !asked_by.container.is_copied_into_volume(mount))
+        .collect();
     // A mount inside another one must come after it, regardless of the order in the manifest.
     asked.sort_by_key(|mount| mount.target().split('/').filter(|part| !part.is_empty()).count());
     for mount in asked {

@@ -22,15 +22,11 @@ use image::Prepared;
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey, volume_names::is_anonymous};
 use volumes::{CopyName, CopyStage, Error, Limit, Listed, LocalVolume, Temporary, Writers};
 
-use super::{
-    CopyLock, Host,
-    error::Failure,
-    volumes::{
-        copy_locks::Access,
-        host_folders,
-        volume_owners::{Origin, first_owner},
-    },
+use self::{
+    copy_locks::Access,
+    volume_owners::{Origin, first_owner},
 };
+use super::{CopyLock, Host, error::Failure};
 use crate::compile::ContainerValues;
 
 /// The longest wait for the other users of a copy. Callers try again later: the stops of a replica wait for its starts.
@@ -88,13 +84,14 @@ impl Host {
             if (is_anonymous(name) || is_unwritten) != (now == Moment::Start) {
                 continue;
             }
-            let is_supplied = |it: &ContainerSpec| {
+            let has_project_files = |it: &ContainerSpec| {
                 let is_meant = |mount: &&Mount| mount.volume().or(mount.on_write_volume()) == Some(name);
-                it.mounts.iter().filter(is_meant).any(|mount| it.supply_of(mount).is_some())
+                it.mounts.iter().filter(is_meant).any(|mount| it.project_files_for(mount).is_some())
             };
             let fill = |new: &Path| {
                 // Replicas are prepared in any order, so the first one that starts fills a shared volume.
-                if assignment.template.shares(name) || assignment.template.containers().any(is_supplied) {
+                if assignment.template.shares(name) || assignment.template.containers().any(has_project_files)
+                {
                     return Ok(first_owner(None, (0, 0)));
                 }
                 let Some(target) = origin.target else { return Ok(first_owner(None, user)) };
@@ -117,7 +114,7 @@ impl Host {
         Ok(notes)
     }
 
-    /// Creates the [`Assignment::heirs`] of a container from its files. `changes` is the upper layer with its
+    /// Creates the [`Assignment::inheriting_volumes`] of a container from its files. `changes` is the upper layer with its
     /// `VOLUME` paths.
     pub(super) fn hand_over(
         &self,
@@ -128,7 +125,10 @@ impl Host {
         let mut files = self.prepare_image(container, &container.image)?;
         files.layers.insert(0, changes);
         for mount in container.image_volumes(&assignment.service.name, &files.config.volumes) {
-            let Some(name) = assignment.heirs().find(|heir| Some(*heir) == mount.volume()) else { continue };
+            let Some(name) = assignment.inheriting_volumes().find(|name| Some(*name) == mount.volume())
+            else {
+                continue;
+            };
             self.volumes.create_with(&self.copy_of(assignment, name)?, |new| {
                 files.copy_directory(mount.target(), &File::open(new)?)?;
                 Ok(first_owner(files.directory_access(mount.target())?, (0, 0)))

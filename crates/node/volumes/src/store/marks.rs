@@ -74,7 +74,7 @@ impl Marks {
         file.write_all_at(mark.to_text().as_bytes(), 0).and_then(|()| file.sync_all()).at("write", &path)
     }
 
-    /// Returns the file with the record of a volume's supplies.
+    /// Returns the file with the record of a volume's project files.
     pub(super) fn record_of(&self, name: &CopyName) -> PathBuf {
         self.directory.join(format!(".supplied-{}", name.as_str()))
     }

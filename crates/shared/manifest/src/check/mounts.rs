@@ -9,8 +9,9 @@ use crate::path::Path;
 
 pub(super) fn targets(path: &Path, container: &ContainerSpec, violations: &mut Vec<Violation>) {
     let at = |i: usize| path.at("mounts").at(i).at("target");
-    let target =
-        |(i, mount): (usize, &Mount)| (at(i), (normalized(mount.target()), container.is_supply(mount)));
+    let target = |(i, mount): (usize, &Mount)| {
+        (at(i), (normalized(mount.target()), container.is_copied_into_volume(mount)))
+    };
     let targets = container.mounts.iter().enumerate().map(target);
     let message = |(target, _): &(String, bool)| format!("two mounts have the target `{target}`");
     repeated(targets, message, "only the second would be seen; remove one", violations);

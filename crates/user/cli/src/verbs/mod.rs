@@ -1,4 +1,4 @@
-//! The commands of the CLI, with one file per command.
+//! The commands of the CLI, with one file per command, in folders by subject.
 
 mod access;
 pub mod administration;

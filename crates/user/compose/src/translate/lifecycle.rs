@@ -376,7 +376,7 @@ fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
         && !has_callers(workload, spec);
     // Only the start of an old replica brings back the files that a failed deploy has copied into a volume.
     let is_files = |mount: &Json| mount["volume"].is_null() && mount["config"] != "empty";
-    let is_supplied = mounts
+    let has_project_files = mounts
         .windows(2)
         .any(|pair| is_files(pair[0]) && has_volume(pair[1]) && pair[0]["target"] == pair[1]["target"]);
     match workload.owner.word("deploy.update_config.order") {
@@ -388,7 +388,7 @@ fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
             Some("stop-first")
         }
         Some((_, stated)) => Some(stated),
-        None if is_singleton || is_supplied || is_exclusive || is_single_writer || uses_host => {
+        None if is_singleton || has_project_files || is_exclusive || is_single_writer || uses_host => {
             Some("stop-first")
         }
         None => None,

@@ -1,6 +1,6 @@
 //! Tells receivers about problems and deploys, while this server leads.
 //!
-//! `courier` is the task of one receiver, `attempt` is one request, and `smtp` one e-mail. The crate `notifications`
+//! `sender` is the task of one receiver, `attempt` is one request, and `smtp` one e-mail. The crate `notifications`
 //! decides what they send.
 //!
 //! Invariants:
@@ -11,7 +11,7 @@
 //! - The address of a receiver appears in no log, error or stored reason.
 //! - Nothing runs on followers and in clusters without receivers.
 
-mod courier;
+mod sender;
 
 mod attempt;
 mod smtp;
@@ -28,7 +28,7 @@ use tokio::{
 
 use super::Leader;
 use crate::{clock, event_loop::EventLoopHandle, tasks::Subtasks};
-use courier::Courier;
+use sender::MessageSender;
 
 /// The pause between two surveys. Problems also depend on the time, so changes of the state do not suffice.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ struct PassedTest {
     stored: oneshot::Sender<()>,
 }
 
-/// The task of a [`Courier`].
+/// The task of a [`MessageSender`].
 struct Running {
     receiver: Arc<Receiver>,
     task: AbortHandle,
@@ -95,30 +95,30 @@ impl Notifier {
     }
 }
 
-/// Keeps one courier per receiver, and gives surveys to all.
+/// Keeps one sender per receiver, and gives surveys to all.
 pub(super) async fn run(Leader { event_loop, finder, notifier, .. }: Leader) {
     let (mut views, mut tests) = (event_loop.views(), notifier.tests.lock().await);
     let surveys = watch::Sender::new(None);
     let mut tasks = Subtasks::new();
-    let mut couriers: BTreeMap<ReceiverKey, Running> = BTreeMap::new();
+    let mut senders: BTreeMap<ReceiverKey, Running> = BTreeMap::new();
     let mut passed: Option<PassedTest> = None;
     loop {
         let (began, view) = (Instant::now(), views.borrow_and_update().clone());
-        let obsolete = couriers.extract_if(.., |key, it| view.state.receiver(key) != Some(&it.receiver));
-        obsolete.for_each(|(_, courier)| courier.task.abort());
+        let obsolete = senders.extract_if(.., |key, it| view.state.receiver(key) != Some(&it.receiver));
+        obsolete.for_each(|(_, sender)| sender.task.abort());
         for receiver in view.state.receivers() {
-            couriers.entry(receiver.key.clone()).or_insert_with(|| {
+            senders.entry(receiver.key.clone()).or_insert_with(|| {
                 let (event_loop, (tested, tests)) = (event_loop.clone(), mpsc::channel(1));
-                let courier = Courier::run(event_loop, receiver.clone(), surveys.subscribe(), tests);
-                Running { receiver: receiver.clone(), task: tasks.spawn(courier), tested }
+                let sender = MessageSender::run(event_loop, receiver.clone(), surveys.subscribe(), tests);
+                Running { receiver: receiver.clone(), task: tasks.spawn(sender), tested }
             });
         }
         // Only now, because a receiver is usually tested right after it was added.
         if let Some(PassedTest { receiver, stored }) = passed
-            && let Some(courier) = couriers.get(&receiver.key).filter(|it| *it.receiver == receiver)
+            && let Some(sender) = senders.get(&receiver.key).filter(|it| *it.receiver == receiver)
         {
             // If the channel is full, the test before this one has the same effect.
-            let _ = courier.tested.try_send(stored);
+            let _ = sender.tested.try_send(stored);
         }
         let is_ping = |receiver: &Arc<Receiver>| matches!(receiver.format, ReceiverFormat::Ping { .. });
         let needs_survey = !view.state.receivers().all(is_ping);
@@ -133,7 +133,7 @@ pub(super) async fn run(Leader { event_loop, finder, notifier, .. }: Leader) {
         let pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
         let due = async {
             sleep(pause).await;
-            if couriers.is_empty() {
+            if senders.is_empty() {
                 // Fails only while the server stops.
                 let _ = views.changed().await;
             }

@@ -44,7 +44,7 @@ impl Access {
 
 impl Host {
     /// Returns the values that a container uses, and writes those of its mounts to files.
-    pub(crate) fn container_values(
+    pub(in crate::host) fn container_values(
         &self,
         assignment: &Assignment,
         container: &ContainerSpec,
@@ -77,7 +77,7 @@ impl Host {
                 let (uid, gid) = match owner {
                     Some(owner) => self.resolve_user(container, image, owner).map(|it| (it.uid, it.gid))?,
                     // Such files go to the user when they are copied, so that all services supply the same ones.
-                    None if container.is_supply(mount) => (0, 0),
+                    None if container.is_copied_into_volume(mount) => (0, 0),
                     None => (user.uid, user.gid),
                 };
                 Ok(Access { uid: first_id + uid, gid: first_id + gid, mode: mode.into() })
@@ -107,7 +107,7 @@ impl Host {
     }
 
     /// Returns the owners that a container names for its mounts.
-    pub(crate) fn owners_of_mounts(
+    pub(in crate::host) fn owners_of_mounts(
         &self,
         container: &ContainerSpec,
         image: &Prepared,
@@ -116,7 +116,7 @@ impl Host {
         owners.into_iter().map(|owner| self.resolve_user(container, image, owner)).collect()
     }
 
-    pub(crate) fn values_dir(&self, replica: ReplicaId) -> PathBuf {
+    pub(in crate::host) fn values_dir(&self, replica: ReplicaId) -> PathBuf {
         self.config.values_dir().join(replica.to_string())
     }
 

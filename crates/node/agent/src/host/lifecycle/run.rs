@@ -127,7 +127,7 @@ impl Host {
     ) -> Result<(), ActionError> {
         // Only once, because a restart must not bring back the files of an outdated revision.
         if sandbox.volume_notes.get().is_none() {
-            notes.extend(self.supply_volumes(assignment, sandbox)?);
+            notes.extend(self.copy_project_files(assignment, sandbox)?);
             sandbox.volume_notes.get_or_init(|| notes);
         }
         self.fill_volume_folders(assignment, sandbox)?;
@@ -243,7 +243,7 @@ impl Host {
 
 impl Startable {
     /// Returns the user and the group of the container.
-    pub(crate) fn ids(&self) -> (u32, u32) {
+    pub(in crate::host) fn ids(&self) -> (u32, u32) {
         self.spec.process().as_ref().map_or((0, 0), |process| (process.user().uid(), process.user().gid()))
     }
 
@@ -263,7 +263,7 @@ pub(super) fn kept_files(id: &ContainerId) -> String {
 
 impl Sandbox {
     /// Returns notes for users about a replica that runs normally.
-    pub(crate) fn note(&self) -> Option<String> {
+    pub(in crate::host) fn note(&self) -> Option<String> {
         let mut volumes: Vec<&str> =
             self.containers.values().flat_map(|startable| startable.unmounted_volumes()).collect();
         volumes.sort_unstable();

@@ -7,7 +7,7 @@ use std::{
 
 use image::Prepared;
 use model::{Assignment, ContainerSpec, Mount, Name};
-use volumes::{Checkout, Skipped, Supply};
+use volumes::{Checkout, ProjectFiles, Skipped};
 
 use crate::{
     compile::ContainerValues,
@@ -19,7 +19,7 @@ const MAX_NAMED: usize = 5;
 
 impl Host {
     /// Adds the files of images to the mounts of a container. The result protects them from garbage collection.
-    pub(crate) fn mounted_images(
+    pub(in crate::host) fn mounted_images(
         &self,
         container: &ContainerSpec,
         values: &mut ContainerValues,
@@ -36,7 +36,7 @@ impl Host {
     }
 
     /// Copies the files of a replica into its volumes. Returns notes about those that stay different.
-    pub(crate) fn supply_volumes(
+    pub(in crate::host) fn copy_project_files(
         &self,
         assignment: &Assignment,
         sandbox: &Sandbox,
@@ -48,7 +48,8 @@ impl Host {
             let Some(startable) = sandbox.containers.get(&container.name) else { continue };
             for mount in &container.mounts {
                 let Mount::Volume { name, target, sub_path, .. } = mount else { continue };
-                let Some((files, source)) = container.supply_of(mount).zip(startable.files.get(target))
+                let Some((files, source)) =
+                    container.project_files_for(mount).zip(startable.files.get(target))
                 else {
                     continue;
                 };
@@ -61,7 +62,7 @@ impl Host {
                     (None, Mount::Image { .. }) => Some(Checkout { id: None, untracked: &all }),
                     (None, _) => None,
                 };
-                let supply = Supply {
+                let project_files = ProjectFiles {
                     id: &format!("{} {} {target}", assignment.service, container.name),
                     source,
                     path: Path::new(sub_path.as_deref().unwrap_or_default()),
@@ -73,10 +74,11 @@ impl Host {
                     user: startable.ids(),
                     checkout,
                 };
-                let skipped = self.volumes.supply(&self.copy_of(assignment, name)?, supply);
+                let skipped =
+                    self.volumes.copy_project_files(&self.copy_of(assignment, name)?, project_files);
                 let Skipped { not_copied, not_removed } =
                     skipped.map_err(|source| failure(container, target, source))?;
-                let list = |paths: &[PathBuf]| listed(paths, supply.path, Path::new(target));
+                let list = |paths: &[PathBuf]| listed(paths, project_files.path, Path::new(target));
                 if let Some(all) = list(&not_copied) {
                     let remedy = "`wharf cp` replaces files";
                     notes.push(format!(

@@ -14,7 +14,7 @@ use super::volume_owners::first_owner;
 use crate::host::{Host, Sandbox, Startable, error::Failure};
 
 impl Host {
-    pub(crate) fn fill_volume_folders(
+    pub(in crate::host) fn fill_volume_folders(
         &self,
         assignment: &Assignment,
         sandbox: &Sandbox,
@@ -50,8 +50,8 @@ impl Host {
         let Mount::Volume { name, target, read_only, owner, sub_path, shared, .. } = mount else {
             return Ok(());
         };
-        let is_supplied = container.supply_of(mount).is_some();
-        if sub_path.is_none() && !shared && !is_supplied {
+        let has_project_files = container.project_files_for(mount).is_some();
+        if sub_path.is_none() && !shared && !has_project_files {
             return Ok(());
         }
         let image = &startable.image;
@@ -64,16 +64,16 @@ impl Host {
             let (of_image, folder) = (image.directory_access(target)?, Path::new(path));
             let first = first_owner(of_image, writer);
             let copy_image = |new: &File| image.copy_directory(target, new);
-            if !shared && !is_supplied {
+            if !shared && !has_project_files {
                 return self.volumes.create_folder(&copy, folder, |new| copy_image(new).map(|()| first));
             }
             self.volumes.finish_filling(&copy)?;
             self.volumes.create_folder(&copy, folder, |_| Ok(first_owner(None, (0, 0))))?;
             // Content in a subfolder would keep the writer of the whole volume from filling it.
             let is_reader_of_part = *read_only && sub_path.is_some();
-            let has_content = !is_supplied && !is_reader_of_part && image.has_content(target)?;
+            let has_content = !has_project_files && !is_reader_of_part && image.has_content(target)?;
             let is_meant_for_owner =
-                has_content || is_supplied || of_image.is_some_and(|found| found.uid == first.uid);
+                has_content || has_project_files || of_image.is_some_and(|found| found.uid == first.uid);
             let claim = match is_meant_for_owner && !read_only && !has_named_owner {
                 true => Claim::Strong(first),
                 false => Claim::Weak(first),

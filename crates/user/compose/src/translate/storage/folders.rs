@@ -146,7 +146,7 @@ impl<'a, 'w> Folders<'a, 'w> {
         storage.claim(&name, Volume::Folder { path: root.path.clone(), shown }, mount.field);
         let inside = path.strip_prefix(top).ok().map(|it| it.to_string_lossy().into_owned());
         let source = Source::Volume { name, sub_path: inside.filter(|inside| !inside.is_empty()) };
-        let shipment = around.iter().all(|it| it.is_sent).then(|| self.shipment(path, Use::Supplied));
+        let shipment = around.iter().all(|it| it.is_sent).then(|| self.shipment(path, Use::CopiedIntoVolume));
         if let Some(Err(reason)) = &shipment {
             let message = format!("deploys do not send `{}`: {reason}", names::relative(path, directory));
             let choose = |kind| format!("`x-wharf: {{ as: {{ {}: {kind} }} }}`", mount.target);

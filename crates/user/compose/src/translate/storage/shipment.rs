@@ -13,7 +13,7 @@ use crate::{FileError, Files, LocalFiles};
 
 /// The most bytes that are copied into a volume as values. Such folders often have data, which should not fill the
 /// state of the servers.
-const MAX_SUPPLIED_BYTES: usize = 256 << 10;
+const MAX_PROJECT_FILE_BYTES: usize = 256 << 10;
 
 pub(in crate::translate) enum Shipment {
     Values(Content),
@@ -28,7 +28,7 @@ pub(in crate::translate) enum Shipment {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
     Mounted,
-    Supplied,
+    CopiedIntoVolume,
 }
 
 impl Shipment {
@@ -39,7 +39,7 @@ impl Shipment {
         if !has_content(context.files, &files.path) {
             files.excluded.push(files.path.clone());
         }
-        let limit = if used == Use::Supplied { MAX_SUPPLIED_BYTES } else { MAX_SET_BYTES };
+        let limit = if used == Use::CopiedIntoVolume { MAX_PROJECT_FILE_BYTES } else { MAX_SET_BYTES };
         let fits =
             |it: &Content| it.bytes <= limit && it.metadata.keys().all(|key| key == UNNAMED || is_key(key));
         match Content::read_part(context.files, &files, &shown) {
@@ -50,7 +50,7 @@ impl Shipment {
                         .values()
                         .any(|value| value.0.contains(&0) || str::from_utf8(&value.0).is_err())
                 };
-                content.is_sensitive |= used == Use::Supplied && is_binary();
+                content.is_sensitive |= used == Use::CopiedIntoVolume && is_binary();
                 Ok(Shipment::Values(content))
             }
             Err(ContentError::NotFound) => Ok(Shipment::Values(Content::default())),

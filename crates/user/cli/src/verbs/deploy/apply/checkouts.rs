@@ -15,7 +15,7 @@ use crate::manifests::Input;
 pub(super) fn describe(input: &mut Input) {
     for (project, service) in input.translated_mut() {
         for container in service.spec.template.containers_mut() {
-            let supplied = container.mounts.iter().filter(|mount| container.is_supply(mount));
+            let supplied = container.mounts.iter().filter(|mount| container.is_copied_into_volume(mount));
             let supplied: Vec<String> = supplied.map(|mount| mount.target().to_owned()).collect();
             for mount in &mut container.mounts {
                 if let Mount::Volume { target, checkout, .. } = mount

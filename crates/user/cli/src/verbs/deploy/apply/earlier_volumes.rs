@@ -22,7 +22,8 @@ pub(super) fn find(input: &Input, deployed: &Deployed) -> Findings {
             let before = deployed.service(&service.key).into_iter().flat_map(|it| it.spec.template.mounts());
             let compared: Vec<&str> = before.map(Mount::target).collect();
             let containers = service.spec.template.containers();
-            let mounts = containers.flat_map(|it| it.mounts.iter().filter(|mount| !it.is_supply(mount)));
+            let mounts =
+                containers.flat_map(|it| it.mounts.iter().filter(|mount| !it.is_copied_into_volume(mount)));
             for mount in mounts.filter(|mount| !compared.contains(&mount.target())) {
                 findings.check(project, service, mount, &volumes);
             }

@@ -30,7 +30,9 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
         };
         for container in spec.template.containers_mut() {
             let whole = container.clone();
-            let is_pair = |mount: &Mount| whole.is_supply(mount) || whole.supply_of(mount).is_some();
+            let is_pair = |mount: &Mount| {
+                whole.is_copied_into_volume(mount) || whole.project_files_for(mount).is_some()
+            };
             container
                 .mounts
                 .retain(|mount| !is_pair(mount) || mount.has_files() == gets_files(mount.target()));
@@ -38,7 +40,8 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
             let is_folder = |target: &str| {
                 project.sources.get(&(name.clone(), target.to_owned())).is_some_and(|it| it.path.is_dir())
             };
-            let needs_both = |it: &Mount| before.is_none() && whole.is_supply(it) && is_folder(it.target());
+            let needs_both =
+                |it: &Mount| before.is_none() && whole.is_copied_into_volume(it) && is_folder(it.target());
             if let Some(mount) =
                 container.mounts.iter().find(|it| matches!(it, Mount::Image { .. }) || needs_both(it))
             {

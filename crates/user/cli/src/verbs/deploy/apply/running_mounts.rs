@@ -61,8 +61,10 @@ pub(super) async fn protect(
                 let new = counterparts(&service.spec, &container.name, old);
                 match old.has_files() {
                     true => {
-                        let volume =
-                            container.mounts.iter().find(|other| container.supply_of(other) == Some(old));
+                        let volume = container
+                            .mounts
+                            .iter()
+                            .find(|other| container.project_files_for(other) == Some(old));
                         let is_in_volume = volume.is_some_and(|volume| !volume.is_unwritten());
                         let loss = change.lost_files(client, old, is_in_volume, &new).await?;
                         let unwritten = volume.filter(|_| !is_in_volume);
@@ -104,7 +106,7 @@ fn keep_volumes(
                 && is_folder_volume(name)
                 && *creation != Creation::Unwritten
                 && files.has_files()
-                && !container.is_supply(files)
+                && !container.is_copied_into_volume(files)
                 && source(project, &key.name, files).is_some_and(|it| !it.is_chosen)
             {
                 notes.push(format!(

@@ -20,7 +20,7 @@ use crate::{clock, event_loop::EventLoopHandle, tasks::Subtasks};
 /// The pause after a read or write of the state has failed.
 const STATE_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) struct Courier {
+pub(super) struct MessageSender {
     event_loop: EventLoopHandle,
     receiver: Arc<Receiver>,
     delivery: Delivery,
@@ -36,7 +36,7 @@ enum Event {
     Due,
 }
 
-impl Courier {
+impl MessageSender {
     /// Runs until it is cancelled. Each item of `tested` is a successful test, and is dropped when that is stored.
     pub(super) async fn run(
         event_loop: EventLoopHandle,
@@ -44,17 +44,17 @@ impl Courier {
         mut surveys: watch::Receiver<Option<Arc<Survey>>>,
         mut tested: mpsc::Receiver<oneshot::Sender<()>>,
     ) {
-        let mut courier = Courier::load(event_loop, receiver).await;
+        let mut sender = MessageSender::load(event_loop, receiver).await;
         let mut attempts = Subtasks::new();
         loop {
             if attempts.is_empty() {
-                courier.delivery.skip_rejected(courier.now());
+                sender.delivery.skip_rejected(sender.now());
             }
-            let may_send = courier.save().await;
-            let next = courier.delivery.next_attempt_in(clock::now()).filter(|_| attempts.is_empty());
+            let may_send = sender.save().await;
+            let next = sender.delivery.next_attempt_in(clock::now()).filter(|_| attempts.is_empty());
             let pause = next.map_or(Duration::MAX, |pause| Duration::from_millis(pause.0));
             let event = tokio::select! {
-                Ok(()) = surveys.changed(), if !courier.delivery.is_ping() => match surveys.borrow_and_update().clone() {
+                Ok(()) = surveys.changed(), if !sender.delivery.is_ping() => match surveys.borrow_and_update().clone() {
                     Some(survey) => Event::Surveyed(survey),
                     None => continue,
                 },
@@ -62,26 +62,26 @@ impl Courier {
                 Some(stored) = tested.recv() => Event::TestPassed(stored),
                 () = sleep(if may_send { pause } else { STATE_PAUSE }) => Event::Due,
             };
-            let now = courier.now();
+            let now = sender.now();
             match event {
                 Event::Surveyed(survey) => match new_message(Vec::new()) {
-                    Ok(message) => courier.delivery.plan(&survey, message.id, now),
+                    Ok(message) => sender.delivery.plan(&survey, message.id, now),
                     Err(error) => tracing::error!(%error, "a notification cannot get a random id"),
                 },
-                Event::Attempted(Some(Ok(_))) => courier.delivery.succeeded(now),
-                Event::Attempted(Some(Err(failure))) => courier.delivery.failed(failure, now),
+                Event::Attempted(Some(Ok(_))) => sender.delivery.succeeded(now),
+                Event::Attempted(Some(Err(failure))) => sender.delivery.failed(failure, now),
                 Event::Attempted(None) => sleep(STATE_PAUSE).await,
                 Event::TestPassed(_stored) => {
-                    courier.delivery.passed_test(now);
-                    courier.save().await;
+                    sender.delivery.passed_test(now);
+                    sender.save().await;
                 }
-                Event::Due if may_send => drop(attempts.spawn(courier.attempt())),
+                Event::Due if may_send => drop(attempts.spawn(sender.attempt())),
                 Event::Due => {}
             }
         }
     }
 
-    async fn load(event_loop: EventLoopHandle, receiver: Arc<Receiver>) -> Courier {
+    async fn load(event_loop: EventLoopHandle, receiver: Arc<Receiver>) -> MessageSender {
         // The local state may lack the last writes of the previous leader.
         let stored = loop {
             match event_loop.read().await {
@@ -91,7 +91,7 @@ impl Courier {
         };
         let stored = stored.unwrap_or_else(|| Outbox::new(receiver.key.clone()));
         let delivery = Delivery::new(receiver.clone(), stored.clone());
-        Courier { event_loop, receiver, delivery, stored: Some(stored) }
+        MessageSender { event_loop, receiver, delivery, stored: Some(stored) }
     }
 
     fn now(&self) -> Now {

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use tempfile::TempDir;
 use volumes::{
-    Checkout, Compression, CopyName, CopyStage, Copying, LocalVolume, Owner, Skipped, Supply, VolumeStore,
-    Writers,
+    Checkout, Compression, CopyName, CopyStage, Copying, LocalVolume, Owner, ProjectFiles, Skipped,
+    VolumeStore, Writers,
 };
 
 /// Files are written as `path=content`, separated by spaces.
@@ -52,15 +52,15 @@ impl Volume {
     fn deploy(&self, mount: &str, files: &str) -> String {
         let source = tempfile::tempdir().unwrap();
         write(source.path(), files);
-        let Skipped { not_copied, not_removed } = self.supply(mount, source.path());
+        let Skipped { not_copied, not_removed } = self.copy_project_files(mount, source.path());
         Vec::from_iter(not_copied.iter().chain(&not_removed).map(|it| it.to_str().unwrap())).join(" ")
     }
 
-    fn supply(&self, id: &str, source: &Path) -> Skipped {
+    fn copy_project_files(&self, id: &str, source: &Path) -> Skipped {
         self.store
-            .supply(
+            .copy_project_files(
                 &self.name,
-                Supply {
+                ProjectFiles {
                     id,
                     source,
                     path: Path::new(""),
@@ -240,11 +240,11 @@ fn owners_and_modes_are_kept_and_root_becomes_the_user() {
     for (name, mode) in [("key", 0o600), ("tool", 0o751)] {
         fs::set_permissions(source.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
     }
-    volume.supply("web", source.path());
+    volume.copy_project_files("web", source.path());
     let found = ["key", "tool"].map(|name| volume.path.join(name).metadata().unwrap());
     assert_eq!(found.map(|it| (it.uid(), it.gid(), it.mode() & 0o777)), [(33, 34, 0o600), (70, 71, 0o751)]);
     chown(source.path(), Some(1001), Some(1001)).unwrap();
-    volume.supply("web", source.path());
+    volume.copy_project_files("web", source.path());
     assert_eq!(volume.path.metadata().unwrap().uid(), 70, "another checkout does not lock the program out");
 }
 

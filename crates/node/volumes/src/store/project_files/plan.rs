@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use blake3::Hash;
 
-use super::{Owner, Supply};
+use super::{Owner, ProjectFiles};
 
 /// The files that keep an otherwise empty folder in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
@@ -62,12 +62,12 @@ pub(super) enum Change {
     Remove,
 }
 
-/// The paths at which a volume differs from its supply.
+/// The paths at which a volume differs from its deploy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Skipped {
     /// The supplied version was not copied, because the volume has one of its own.
     pub not_copied: Vec<PathBuf>,
-    /// The supply no longer has these, but they were changed, or may be data that a new checkout lacks.
+    /// The deploy no longer has these, but they were changed, or may be data that a new checkout lacks.
     pub not_removed: Vec<PathBuf>,
 }
 
@@ -98,7 +98,7 @@ enum Case {
     Conflict,
 }
 
-/// The state of a recorded file that a supply no longer has.
+/// The state of a recorded file that a deploy no longer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leftover {
     Gone,
@@ -107,7 +107,7 @@ enum Leftover {
     MayBeData,
 }
 
-/// The knowledge about earlier supplies of a mount.
+/// The knowledge about earlier deploys of a mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum History {
     Recorded,
@@ -117,7 +117,7 @@ enum History {
     Imported,
 }
 
-/// One file of a supply.
+/// One file of a deploy.
 #[derive(Clone, Copy)]
 struct Versions<'a> {
     path: &'a Path,
@@ -128,12 +128,12 @@ struct Versions<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// Whether the volume had content before its first supply.
+    /// Whether the volume had content before its first deploy.
     is_adopted: bool,
-    /// The hash of the last supply of each mount.
+    /// The hash of the last deploy of each mount.
     mounts: BTreeMap<PathBuf, Hash>,
     pub(super) items: Listing,
-    /// Lacks the items of supplies without a checkout.
+    /// Lacks the items of deploys without a checkout.
     origins: BTreeMap<PathBuf, Origin>,
     /// The edits that were not copied. Every replica names them, because the first one may end before anybody looks.
     conflicts: BTreeSet<PathBuf>,
@@ -144,33 +144,33 @@ impl Record {
         Record { is_adopted, ..Record::default() }
     }
 
-    /// Returns the changes of the volume, and records the supply.
+    /// Returns the changes of the volume, and records the deploy.
     pub(super) fn plan(
         &mut self,
-        supply: Supply<'_>,
+        files: ProjectFiles<'_>,
         offered: Listing,
         look: Look<'_>,
     ) -> io::Result<(Changes, Skipped)> {
         let hash = blake3::hash(&encode_items(&offered));
-        if self.mounts.insert(supply.id.into(), hash) == Some(hash) {
+        if self.mounts.insert(files.id.into(), hash) == Some(hash) {
             return Ok((Changes::new(), Skipped::default()));
         }
-        let history = self.history(supply, &offered, look)?;
-        let (mut changes, not_removed) = self.plan_removals(supply, &offered, look)?;
+        let history = self.history(files, &offered, look)?;
+        let (mut changes, not_removed) = self.plan_removals(files, &offered, look)?;
         let mut not_copied: Vec<PathBuf> = Vec::new();
         for (path, new) in offered {
-            self.origins.extend(supply.origin(&path).map(|origin| (path.clone(), origin)));
+            self.origins.extend(files.origin(&path).map(|origin| (path.clone(), origin)));
             let recorded = self.items.insert(path.clone(), new);
-            let is_unchanged = recorded == Some(new) && !supply.is_only_file(&path, new);
+            let is_unchanged = recorded == Some(new) && !files.is_only_file(&path, new);
             if is_unchanged || not_copied.last().is_some_and(|folder| path.starts_with(folder)) {
                 continue;
             }
             let file = Versions { path: &path, new, recorded, present: look(&path)? };
-            match self.classify(supply, file, history, &changes, look)? {
+            match self.classify(files, file, history, &changes, look)? {
                 Case::Missing if new.content == Content::Folder => {
-                    changes.push((path, Change::Create(supply.owner(new))))
+                    changes.push((path, Change::Create(files.owner(new))))
                 }
-                Case::Missing => changes.push((path, Change::Copy(supply.owner(new)))),
+                Case::Missing => changes.push((path, Change::Copy(files.owner(new)))),
                 Case::Outdated(owner) => changes.push((path, Change::Copy(owner))),
                 Case::Current(owner) if file.needs_owner(owner) => changes.push((path, Change::Give(owner))),
                 Case::Current(_) | Case::Kept => {}
@@ -185,8 +185,8 @@ impl Record {
         Ok((changes, Skipped { not_copied, not_removed }))
     }
 
-    fn history(&self, supply: Supply<'_>, offered: &Listing, look: Look<'_>) -> io::Result<History> {
-        if !self.is_adopted || supply.path.ancestors().any(|path| self.items.contains_key(path)) {
+    fn history(&self, files: ProjectFiles<'_>, offered: &Listing, look: Look<'_>) -> io::Result<History> {
+        if !self.is_adopted || files.path.ancestors().any(|path| self.items.contains_key(path)) {
             return Ok(History::Recorded);
         }
         for path in offered.keys() {
@@ -200,18 +200,18 @@ impl Record {
     /// `changes` are those of the earlier paths.
     fn classify(
         &self,
-        supply: Supply<'_>,
+        files: ProjectFiles<'_>,
         file: Versions<'_>,
         history: History,
         changes: &Changes,
         look: Look<'_>,
     ) -> io::Result<Case> {
         let Versions { path, new, present, .. } = file;
-        let is_only_file = supply.is_only_file(path, new);
+        let is_only_file = files.is_only_file(path, new);
         let adopts = history != History::Recorded;
         let is_of_deploys = match present {
             Some((_, state)) => state == State::Stamped,
-            None => history == History::Lost || supply.origin(path) == Some(Origin::Tracked),
+            None => history == History::Lost || files.origin(path) == Some(Origin::Tracked),
         };
         let is_imported = adopts && !is_only_file && !is_of_deploys;
         let is_protected = is_imported || is_foreign_journal(path, changes);
@@ -223,12 +223,12 @@ impl Record {
                     Case::Fetched
                 }
                 _ if is_protected => Case::Kept,
-                _ => Case::Current(supply.next_owner(file, item)),
+                _ => Case::Current(files.next_owner(file, item)),
             },
             _ if is_protected || has_live_journal(path, &self.items, look)? => Case::Conflict,
             _ if !file.is_edited() => Case::Kept,
             None => Case::Missing,
-            Some((item, _)) if file.is_replaceable() => Case::Outdated(supply.next_owner(file, item)),
+            Some((item, _)) if file.is_replaceable() => Case::Outdated(files.next_owner(file, item)),
             Some(_) => Case::Conflict,
         })
     }
@@ -247,7 +247,7 @@ impl Record {
     /// Returns the removals, and the paths that stay.
     fn plan_removals(
         &mut self,
-        supply: Supply<'_>,
+        files: ProjectFiles<'_>,
         offered: &Listing,
         look: Look<'_>,
     ) -> io::Result<(Changes, Vec<PathBuf>)> {
@@ -256,10 +256,10 @@ impl Record {
         let missing = self
             .items
             .iter()
-            .filter(|(path, _)| path.starts_with(supply.path) && !offered.contains_key(*path));
+            .filter(|(path, _)| path.starts_with(files.path) && !offered.contains_key(*path));
         let (mut changes, mut kept) = (Changes::new(), Vec::<PathBuf>::new());
         for (path, old) in missing.map(|(path, item)| (path.clone(), *item)).collect::<Vec<_>>() {
-            let is_deleted = match (self.origins.get(&path), supply.checkout) {
+            let is_deleted = match (self.origins.get(&path), files.checkout) {
                 (Some(Origin::Tracked), checkout) => checkout.is_some() || !filled.is_empty(),
                 (Some(Origin::Untracked(id)), Some(own)) => id.is_some() && id.as_deref() == own.id,
                 (Some(Origin::Untracked(_)), None) => false,
@@ -361,8 +361,8 @@ impl Versions<'_> {
     }
 }
 
-impl Supply<'_> {
-    /// Whether the supply is this single file, which its mount needs in any case.
+impl ProjectFiles<'_> {
+    /// Whether the deploy is this single file, which its mount needs in any case.
     fn is_only_file(self, path: &Path, item: Item) -> bool {
         path == self.path && item.content != Content::Folder
     }

@@ -8,7 +8,7 @@
 //! precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
 //!
 //! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two
-//! versions. The record is written last. Start at [`VolumeStore::supply`].
+//! versions. The record is written last. Start at [`VolumeStore::copy_project_files`].
 
 mod plan;
 mod writes;
@@ -38,8 +38,8 @@ const MAX_RECORD_BYTES: u64 = 64 << 20;
 
 /// The files of one mount.
 #[derive(Clone, Copy, Debug)]
-pub struct Supply<'a> {
-    /// Identifies the mount. A repetition of its last supply changes nothing, even after that of another mount.
+pub struct ProjectFiles<'a> {
+    /// Identifies the mount. A repetition of its last deploy changes nothing, even after that of another mount.
     pub id: &'a str,
     /// A file or folder that does not change.
     pub source: &'a Path,
@@ -53,17 +53,17 @@ pub struct Supply<'a> {
     pub checkout: Option<Checkout<'a>>,
 }
 
-/// The working copy from which the files of a supply come.
+/// The working copy from which the files of a deploy come.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkout<'a> {
-    /// A word. Only a supply with the same one removes untracked files.
+    /// A word. Only a deploy with the same one removes untracked files.
     pub id: Option<&'a str>,
-    /// The paths in [`Supply::source`] that other checkouts may lack, such as uploads.
+    /// The paths in [`ProjectFiles::source`] that other checkouts may lack, such as uploads.
     pub untracked: &'a [String],
 }
 
 impl VolumeStore {
-    /// Returns the path of the record of a copy's supplies. The first supply creates it.
+    /// Returns the path of the record of a copy's project files. The first deploy creates it.
     pub fn record_path(&self, name: &CopyName) -> PathBuf {
         self.marks.record_of(name)
     }
@@ -83,11 +83,11 @@ impl VolumeStore {
         receive().at("move the record of deploys out of", &top)
     }
 
-    /// Copies the changed files of a supply into a volume, and removes those that it no longer has.
-    pub fn supply(&self, name: &CopyName, supply: Supply<'_>) -> io::Result<Skipped> {
+    /// Copies the changed files of a deploy into a volume, and removes those that it no longer has.
+    pub fn copy_project_files(&self, name: &CopyName, files: ProjectFiles<'_>) -> io::Result<Skipped> {
         let (volume, record_path) = (File::open(self.path(name))?, self.marks.record_of(name));
         let mut offered = Listing::new();
-        supply.list(supply.source, supply.path.to_owned(), &mut offered)?;
+        files.list(files.source, files.path.to_owned(), &mut offered)?;
         let _drafts = self.lock_drafts();
         let mut record = match fs::read(&record_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -98,12 +98,12 @@ impl VolumeStore {
             bytes => Record::decode(&bytes?),
         };
         let (stored, look) = (record.encode(), &|path: &Path| look(&volume, path));
-        let (changes, mut skipped) = record.plan(supply, offered, look)?;
+        let (changes, mut skipped) = record.plan(files, offered, look)?;
         if !changes.is_empty() {
-            with_draft(&volume, |draft| supply.execute(&changes, draft, &volume))?;
+            with_draft(&volume, |draft| files.execute(&changes, draft, &volume))?;
             rustix::fs::syncfs(&volume)?;
         }
-        skipped.not_copied.extend(record.open_conflicts(supply.path, look)?);
+        skipped.not_copied.extend(record.open_conflicts(files.path, look)?);
         // A restart also works on a full disk.
         if record.encode() != stored {
             durable_file::replace(&record_path, record.encode())?;
@@ -112,7 +112,7 @@ impl VolumeStore {
     }
 }
 
-impl Supply<'_> {
+impl ProjectFiles<'_> {
     fn list(self, from: &Path, path: PathBuf, listing: &mut Listing) -> io::Result<()> {
         let found = from.symlink_metadata()?;
         let content = match FileType::from_raw_mode(found.mode()) {

@@ -48,7 +48,7 @@ impl VolumeStore {
         if !self.is_written(name, since)? {
             return Ok(false);
         }
-        // A supply that was under way looks like a write. The first search does without the lock, which delays starts.
+        // A deploy that was under way looks like a write. The first search does without the lock, which delays starts.
         let drafts = self.lock_drafts();
         let is_written = self.is_written(name, since)?;
         drop(drafts);
