@@ -1,10 +1,10 @@
 //! Chooses the address of each other node, for the tunnels and for copies of images and volumes.
 //!
-//! A test is a TLS handshake with the node's agent at each of its candidate addresses. It proves who answers, although
+//! A probe is a TLS handshake with the node's agent at each of its candidate addresses. It proves who answers, although
 //! private addresses repeat between providers, and it shows that agent from where this host sends. A node that answers
 //! nowhere but calls is behind a router: the tunnel answers its packets, and copies go through the tunnel.
 //!
-//! Tests run at the start, after a change of addresses, and while pings fail. [`choice`] has the decisions. A file keeps
+//! Probes run at the start, after a change of addresses, and while pings fail. [`choice`] has the decisions. A file keeps
 //! the results, so that a restart of the agent interrupts no traffic.
 
 mod choice;
@@ -25,7 +25,7 @@ use tokio::{
     time::sleep,
 };
 
-use self::choice::{Choice, Test};
+use self::choice::{Choice, Pings, Probe};
 use super::load_balancer::LoadBalancerConfig;
 use crate::{
     host::{Host, networking::addresses::PeerPaths},
@@ -34,7 +34,7 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_secs(1);
-const MAX_TESTS: usize = 16;
+const MAX_PROBES: usize = 16;
 
 /// The time in which a node sends a ping.
 const PACKET_WAIT: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ pub(crate) async fn choose(
     mut configs: watch::Receiver<LoadBalancerConfig>,
     mut calls: mpsc::Receiver<(NodeId, Ipv4Addr)>,
 ) {
-    let (mut choices, mut tests) = (BTreeMap::<NodeId, Choice>::new(), JoinSet::new());
+    let (mut choices, mut probes) = (BTreeMap::<NodeId, Choice>::new(), JoinSet::new());
     let mut own = host.addresses.subscribe();
     // The configuration before the first one has no nodes.
     let mut is_running = configs.changed().await.is_ok();
@@ -59,27 +59,30 @@ pub(crate) async fn choose(
             let choice = choices
                 .entry(*node)
                 .or_insert_with(|| Choice::new(listing.address, host.path_to(*node, listing)));
-            if tests.len() < MAX_TESTS
-                && let Some(mut test) =
-                    choice.begin_test(now, &listing.other_addresses, avoided.contains(node))
+            if probes.len() < MAX_PROBES
+                && let Some(mut probe) = choice.begin_probe(
+                    now,
+                    &listing.other_addresses,
+                    if avoided.contains(node) { Pings::Fail } else { Pings::Work },
+                )
             {
-                test.candidates.retain(|address| *address != host.address());
+                probe.candidates.retain(|address| *address != host.address());
                 let is_encrypted = listing.encryption.key().is_some() && host.network.can_encrypt();
                 let (node, result) =
-                    (*node, run(test, tls.clone(), *node, listing.subnet.filter(|_| !is_encrypted)));
-                tests.spawn(async move { (node, result.await) });
+                    (*node, run(probe, tls.clone(), *node, listing.subnet.filter(|_| !is_encrypted)));
+                probes.spawn(async move { (node, result.await) });
             }
         }
         publish(&host, choices.iter().map(|(node, it)| (node.0, (it.listed, it.path.clone()))).collect())
             .await;
         tokio::select! {
             changed = configs.changed() => is_running = changed.is_ok(),
-            Ok(()) = own.changed() => choices.values_mut().for_each(Choice::doubt),
+            Ok(()) = own.changed() => choices.values_mut().for_each(Choice::request_probe),
             Some((node, from)) = calls.recv() => if let Some(choice) = choices.get_mut(&node) {
                 choice.was_called(Instant::now(), from);
             },
-            Some(Ok((node, found))) = tests.join_next() => if let Some(choice) = choices.get_mut(&node) {
-                choice.end_test(Instant::now(), found);
+            Some(Ok((node, found))) = probes.join_next() => if let Some(choice) = choices.get_mut(&node) {
+                choice.end_probe(Instant::now(), found);
             },
             () = sleep(TICK), if !choices.is_empty() => {}
         }
@@ -87,9 +90,9 @@ pub(crate) async fn choose(
 }
 
 /// `plain` is the subnet of the node if its packets are not encrypted.
-async fn run(test: Test, tls: Arc<HostTls>, node: NodeId, plain: Option<Subnet>) -> Reach {
+async fn run(probe: Probe, tls: Arc<HostTls>, node: NodeId, plain: Option<Subnet>) -> Reach {
     let mut handshakes = FuturesOrdered::new();
-    for address in test.candidates {
+    for address in probe.candidates {
         let connection = tls.dial(node, format!("{address}:{PEER_PORT}"));
         handshakes.push_back(async move { connection.await.map(|_| address).ok() });
     }
@@ -98,7 +101,7 @@ async fn run(test: Test, tls: Arc<HostTls>, node: NodeId, plain: Option<Subnet>)
             return Reach::Direct(address);
         }
     }
-    let Some(router) = test.router else { return Reach::Unknown };
+    let Some(router) = probe.router else { return Reach::Unknown };
     let port = blocking(move || network::sender_port(*router.ip(), plain?, PACKET_WAIT).ok()).await;
     Reach::Answering(SocketAddrV4::new(*router.ip(), port.ok().flatten().unwrap_or(router.port())))
 }

@@ -1,4 +1,4 @@
-//! Decides when the addresses of one node are tested, and which one is used. Pure.
+//! Decides when the addresses of one node are probed, and which one is used. Pure.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +10,7 @@ use backoff::Backoff;
 use model::is_public;
 use network::{Overlay, PeerPath, Reach};
 
-/// The pauses between tests while pings fail. They grow after each [`USELESS_TESTS`] tests without any answer.
+/// The pauses between probes while pings fail. They grow after each [`USELESS_PROBES`] probes without any answer.
 const RETRIES: Backoff = Backoff::from_secs(2, 30);
 
 /// The time after which demoted addresses get another chance. It grows, because a failure interrupts the traffic.
@@ -20,39 +20,101 @@ const DEMOTIONS: Backoff = Backoff::from_secs(600, 30 * 86_400);
 /// addresses for a scan.
 const IMPROVEMENTS: Backoff = Backoff::from_secs(5, 3_600);
 
-/// Two nodes whose every call comes from a new address would otherwise test each other without a pause.
+/// Two nodes whose every call comes from a new address would otherwise probe each other without a pause.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The time for which a call shows that the agent of the node runs.
 const CALL_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The number of tests after which an address counts as one with TCP, but without UDP.
-const USELESS_TESTS: u32 = 5;
+/// The number of probes after which an address counts as one with TCP, but without UDP.
+const USELESS_PROBES: u32 = 5;
 
+/// ```text
+///           due                    result
+/// Idle ──────────▶ Running ───────────────▶ Idle
+///                          └──────────────▶ FoundWorse: the next probe confirms or refutes it
+/// ```
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) listed: Ipv4Addr,
     pub(super) path: PeerPath,
-    /// The candidates of the last test, the best first.
-    tested: Vec<Ipv4Addr>,
-    is_testing: bool,
-    /// Whether pings failed at the start of the last test.
-    was_cut_off: bool,
+    state: State,
+    /// The candidates of the last probe, the best first.
+    probed: Vec<Ipv4Addr>,
     ended_at: Option<Instant>,
-    /// The number of tests with the same candidates since pings last failed.
-    repetitions: u32,
-    last_call: Option<(Instant, Ipv4Addr)>,
-    silent_tests: u32,
-    useless_tests: u32,
-    /// Whether the last test has found only a worse address than the one that carries pings.
-    was_worse: bool,
-    /// The addresses that have answered tests but no pings, the latest last.
-    demoted: Vec<Ipv4Addr>,
-    demoted_until: Option<Instant>,
-    pardons: u32,
+    counts: Counts,
+    last_call: Option<Call>,
+    demotions: Demotions,
 }
 
-pub(super) struct Test {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Idle,
+    /// The last probe has found only a worse address than the one that carries pings. That may have been chance.
+    FoundWorse,
+    Running(Purpose),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// Pings failed at the start of the probe.
+    Repair,
+    /// Pings worked, and another address may be better.
+    Improve,
+    /// The same, after [`State::FoundWorse`].
+    Confirm,
+}
+
+/// Numbers of probes in a row.
+#[derive(Debug, Default)]
+struct Counts {
+    /// With the same candidates, since pings last failed.
+    repeated: u32,
+    /// Without any answer.
+    silent: u32,
+    /// With an answer at the address in use, although pings fail.
+    useless: u32,
+}
+
+/// A connection from the agent of the node.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    at: Instant,
+    from: Ipv4Addr,
+}
+
+/// The addresses that have answered probes but no pings.
+#[derive(Debug, Default)]
+struct Demotions {
+    /// The latest last.
+    addresses: Vec<Ipv4Addr>,
+    until: Option<Instant>,
+    expirations: u32,
+}
+
+impl Demotions {
+    fn add(&mut self, now: Instant, address: Ipv4Addr) {
+        self.addresses.retain(|other| *other != address);
+        self.addresses.push(address);
+        self.until = Some(now + DEMOTIONS.pause_after(1 + 3 * self.expirations));
+    }
+
+    fn expire(&mut self, now: Instant) {
+        if self.until.take_if(|until| *until <= now).is_some() {
+            self.addresses.clear();
+            self.expirations += 1;
+        }
+    }
+}
+
+/// Whether pings to the node succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pings {
+    Work,
+    Fail,
+}
+
+pub(super) struct Probe {
     /// The best first.
     pub(super) candidates: Vec<Ipv4Addr>,
     /// The destination of answers, in case no candidate works.
@@ -64,104 +126,118 @@ impl Choice {
         Choice {
             listed,
             path,
-            tested: Vec::new(),
-            is_testing: false,
-            was_cut_off: false,
+            state: State::Idle,
+            probed: Vec::new(),
             ended_at: None,
-            repetitions: 0,
+            counts: Counts::default(),
             last_call: None,
-            silent_tests: 0,
-            useless_tests: 0,
-            was_worse: false,
-            demoted: Vec::new(),
-            demoted_until: None,
-            pardons: 0,
+            demotions: Demotions::default(),
         }
     }
 
-    /// Makes a test due.
-    pub(super) fn doubt(&mut self) {
-        self.tested.clear();
+    /// Makes a probe due.
+    pub(super) fn request_probe(&mut self) {
+        self.probed.clear();
     }
 
     pub(super) fn was_called(&mut self, now: Instant, from: Ipv4Addr) {
-        self.path.sources.extend(Some(from).filter(|from| *from != self.listed));
-        let is_back = self.last_call.replace((now, from)).is_none_or(|(at, _)| now - at >= CALL_LIFETIME);
-        self.silent_tests = 0;
+        if from != self.listed {
+            self.path.sources.extend([from]);
+        }
+        let is_back = self.recent_call(now).is_none();
+        self.last_call = Some(Call { at: now, from });
+        self.counts.silent = 0;
         if is_back && self.path.reach == Reach::Unknown {
-            self.doubt();
+            self.request_probe();
         }
     }
 
-    /// Returns a test if one is due. `others` are the further addresses in the directory.
-    pub(super) fn begin_test(
+    fn recent_call(&self, now: Instant) -> Option<Call> {
+        self.last_call.filter(|call| now - call.at < CALL_LIFETIME)
+    }
+
+    /// Returns a probe if one is due. `others` are the further addresses in the directory.
+    pub(super) fn begin_probe(
         &mut self,
         now: Instant,
         others: &BTreeSet<Ipv4Addr>,
-        is_cut_off: bool,
-    ) -> Option<Test> {
-        if let Some((_, latest)) = self.last_call {
-            // Former addresses go to strangers.
-            let reach = self.path.reach;
-            self.path
-                .sources
-                .retain(|it| *it == latest || others.contains(it) || reach == Reach::Direct(*it));
+        pings: Pings,
+    ) -> Option<Probe> {
+        self.forget_former_sources(others);
+        self.demotions.expire(now);
+        if pings == Pings::Work {
+            self.counts.useless = 0;
         }
-        if self.demoted_until.take_if(|until| *until <= now).is_some() {
-            self.demoted.clear();
-            self.pardons += 1;
-        }
+        let purpose = match (self.state, pings) {
+            (State::Running(_), _) => return None,
+            (State::Idle | State::FoundWorse, Pings::Fail) => Purpose::Repair,
+            (State::Idle, Pings::Work) => Purpose::Improve,
+            (State::FoundWorse, Pings::Work) => Purpose::Confirm,
+        };
         let all = BTreeSet::from_iter(others.iter().chain(&self.path.sources).chain([&self.listed]).copied());
         let mut candidates = Vec::from_iter(all);
         candidates.sort_by_key(|address| self.rank(*address));
-        let has_passed = |pause| self.ended_at.is_none_or(|at| now - at >= pause);
-        let is_new = candidates.iter().any(|it| !self.tested.contains(it))
-            || candidates.first() != self.tested.first();
-        let is_urgent =
-            is_new || is_cut_off && has_passed(RETRIES.pause_after(1 + self.silent_tests / USELESS_TESTS));
-        let may_improve = !is_cut_off
-            && (self.was_worse || self.path.reach != Reach::Direct(candidates[0]))
-            && has_passed(IMPROVEMENTS.pause_after(self.repetitions));
-        self.useless_tests *= u32::from(is_cut_off);
-        if self.is_testing || !has_passed(MIN_PAUSE) || !(is_urgent || may_improve) {
+
+        let is_new = candidates.iter().any(|address| !self.probed.contains(address))
+            || candidates.first() != self.probed.first();
+        let pause = match purpose {
+            _ if is_new => Duration::ZERO,
+            Purpose::Repair => RETRIES.pause_after(1 + self.counts.silent / USELESS_PROBES),
+            Purpose::Improve if self.path.reach == Reach::Direct(candidates[0]) => return None,
+            Purpose::Improve | Purpose::Confirm => IMPROVEMENTS.pause_after(self.counts.repeated),
+        };
+        if self.ended_at.is_some_and(|at| now - at < pause.max(MIN_PAUSE)) {
             return None;
         }
-        self.repetitions = if is_urgent { 1 } else { self.repetitions + 1 };
-        (self.tested, self.is_testing, self.was_cut_off) = (candidates.clone(), true, is_cut_off);
-        let router = self.last_call.filter(|(at, _)| now - *at < CALL_LIFETIME).map(|(_, from)| {
-            match self.path.reach {
-                Reach::Answering(router) if *router.ip() == from => router,
-                Reach::Answering(_) | Reach::Direct(_) | Reach::Unknown => {
-                    SocketAddrV4::new(from, Overlay::PORT)
-                }
-            }
-        });
-        Some(Test { candidates, router })
+        self.counts.repeated =
+            if is_new || purpose == Purpose::Repair { 1 } else { self.counts.repeated + 1 };
+        self.probed.clone_from(&candidates);
+        self.state = State::Running(purpose);
+        Some(Probe { candidates, router: self.router(now) })
     }
 
-    /// A test also fails while the other agent restarts, so only answers at another address end a path that works.
-    pub(super) fn end_test(&mut self, now: Instant, found: Reach) {
-        (self.is_testing, self.ended_at) = (false, Some(now));
-        self.silent_tests =
-            if found == Reach::Unknown && self.was_cut_off { self.silent_tests + 1 } else { 0 };
-        let may_be_chance = !std::mem::take(&mut self.was_worse) && !self.was_cut_off;
-        match (self.path.reach, found) {
-            (_, Reach::Unknown) => {}
-            (Reach::Direct(used), _) if self.was_cut_off && found == self.path.reach => {
-                self.useless_tests += 1;
-                if self.useless_tests.is_multiple_of(USELESS_TESTS) {
-                    self.demoted.retain(|address| *address != used);
-                    self.demoted.push(used);
-                    self.demoted_until = Some(now + DEMOTIONS.pause_after(1 + 3 * self.pardons));
+    /// Former addresses go to strangers.
+    fn forget_former_sources(&mut self, others: &BTreeSet<Ipv4Addr>) {
+        let Some(latest) = self.last_call else { return };
+        let reach = self.path.reach;
+        self.path.sources.retain(|source| {
+            *source == latest.from || others.contains(source) || reach == Reach::Direct(*source)
+        });
+    }
+
+    fn router(&self, now: Instant) -> Option<SocketAddrV4> {
+        let from = self.recent_call(now)?.from;
+        Some(match self.path.reach {
+            Reach::Answering(router) if *router.ip() == from => router,
+            Reach::Answering(_) | Reach::Direct(_) | Reach::Unknown => SocketAddrV4::new(from, Overlay::PORT),
+        })
+    }
+
+    /// A probe also fails while the other agent restarts, so only answers at another address end a path that works.
+    pub(super) fn end_probe(&mut self, now: Instant, found: Reach) {
+        let purpose = match std::mem::replace(&mut self.state, State::Idle) {
+            State::Running(purpose) => purpose,
+            // The node has left the directory and returned meanwhile.
+            State::Idle | State::FoundWorse => Purpose::Improve,
+        };
+        self.ended_at = Some(now);
+        let is_silent = found == Reach::Unknown && purpose == Purpose::Repair;
+        self.counts.silent = if is_silent { self.counts.silent + 1 } else { 0 };
+        match (purpose, self.path.reach, found) {
+            (_, _, Reach::Unknown) => {}
+            (Purpose::Repair, Reach::Direct(used), Reach::Direct(same)) if used == same => {
+                self.counts.useless += 1;
+                if self.counts.useless.is_multiple_of(USELESS_PROBES) {
+                    self.demotions.add(now, used);
                 }
             }
-            (Reach::Direct(used), Reach::Direct(other))
-                if may_be_chance && self.rank(used) < self.rank(other) =>
+            (Purpose::Improve, Reach::Direct(used), Reach::Direct(other))
+                if self.rank(used) < self.rank(other) =>
             {
-                self.was_worse = true
+                self.state = State::FoundWorse;
             }
-            (Reach::Direct(_), Reach::Answering(_)) if !self.was_cut_off => {}
-            (Reach::Direct(_) | Reach::Answering(_) | Reach::Unknown, _) => self.path.reach = found,
+            (Purpose::Improve | Purpose::Confirm, Reach::Direct(_), Reach::Answering(_)) => {}
+            (_, Reach::Direct(_) | Reach::Answering(_) | Reach::Unknown, _) => self.path.reach = found,
         }
     }
 
@@ -169,7 +245,13 @@ impl Choice {
     fn rank(&self, address: Ipv4Addr) -> impl Ord + use<> {
         let is_listed = address == self.listed;
         let is_near = address.is_private() || is_listed && !is_public(address);
-        (self.demoted.iter().position(|it| *it == address), !is_near, !is_listed, is_public(address), address)
+        (
+            self.demotions.addresses.iter().position(|demoted| *demoted == address),
+            !is_near,
+            !is_listed,
+            is_public(address),
+            address,
+        )
     }
 }
 
@@ -181,22 +263,24 @@ mod tests {
     const PRIVATE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
     /// Runs a minute for each phase, with the addresses that carry TCP and UDP. Returns the result, and the number of
-    /// tests in the last phase.
+    /// probes in the last phase.
     fn choose(phases: &[[&[Ipv4Addr]; 2]]) -> (Reach, usize) {
-        let (mut choice, mut now, mut tests) = (Choice::new(PUBLIC, PeerPath::default()), Instant::now(), 0);
+        let (mut choice, mut now, mut probes) = (Choice::new(PUBLIC, PeerPath::default()), Instant::now(), 0);
         for [tcp, udp] in phases {
-            tests = 0;
+            probes = 0;
             for _ in 0..60 {
                 now += Duration::from_secs(1);
                 let works = udp.iter().any(|address| choice.path.reach == Reach::Direct(*address));
-                if let Some(test) = choice.begin_test(now, &[PRIVATE].into(), !works) {
-                    let found = test.candidates.into_iter().find(|address| tcp.contains(address));
-                    choice.end_test(now, found.map_or(Reach::Unknown, Reach::Direct));
-                    tests += 1;
+                if let Some(probe) =
+                    choice.begin_probe(now, &[PRIVATE].into(), if works { Pings::Work } else { Pings::Fail })
+                {
+                    let found = probe.candidates.into_iter().find(|address| tcp.contains(address));
+                    choice.end_probe(now, found.map_or(Reach::Unknown, Reach::Direct));
+                    probes += 1;
                 }
             }
         }
-        (choice.path.reach, tests)
+        (choice.path.reach, probes)
     }
 
     #[test]
@@ -209,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn private_address_returns_after_a_passing_loss_of_udp_and_a_dead_node_is_rarely_tested() {
+    fn private_address_returns_after_a_passing_loss_of_udp_and_a_dead_node_is_rarely_probed() {
         let both = &[PUBLIC, PRIVATE][..];
         let phases = [vec![[both, &[PUBLIC]]], vec![[both, both]; 11]].concat();
         assert_eq!(choose(&phases).0, Reach::Direct(PRIVATE));
