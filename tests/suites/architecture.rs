@@ -7,200 +7,39 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Each crate with the crates of this workspace that it may depend on. New crates and dependencies must be added here
-/// and explained in crates/README.md.
-const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("reference", &[]),
-    ("subnet", &[]),
-    ("backoff", &[]),
-    ("error_chain", &[]),
-    ("tarball", &[]),
-    ("durable_file", &[]),
-    ("file_tree", &[]),
-    ("model", &["backoff", "reference", "subnet"]),
-    ("manifest", &["model"]),
-    ("compose", &["model", "manifest"]),
-    ("store", &["backoff", "model"]),
-    ("consensus", &[]),
-    ("orchestrator", &["model", "store", "scheduler"]),
-    ("scheduler", &["model", "store"]),
-    (
-        "manager",
-        &[
-            "data_planner",
-            "backoff",
-            "trust",
-            "manifest",
-            "reference",
-            "model",
-            "store",
-            "consensus",
-            "orchestrator",
-            "scheduler",
-        ],
-    ),
-    ("generate", &[]),
-    ("proto", &["model", "store"]),
-    ("trust", &["model", "durable_file"]),
-    ("oidc", &["model"]),
-    ("certificates", &["error_chain", "backoff", "model", "store", "trust"]),
-    ("data_planner", &["backoff", "model", "reference", "store", "scheduler"]),
-    ("dns_planner", &["model", "store"]),
-    ("problems", &["data_planner", "model", "store", "manager", "trust", "certificates"]),
-    ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
-    ("supervision", &[]),
-    ("version", &[]),
-    ("metrics", &[]),
-    ("dial", &["proto", "backoff", "model", "trust"]),
-    ("client", &["backoff", "model", "manifest", "proto", "trust", "dial"]),
-    ("dashboard", &["model", "manifest", "proto", "trust", "client"]),
-    ("image_archive", &["reference", "tarball"]),
-    ("image", &["reference", "durable_file", "tarball", "image_archive", "file_tree"]),
-    ("volume_archive", &["tarball", "file_tree"]),
-    ("volumes", &["durable_file", "tarball", "volume_archive", "file_tree"]),
-    ("registry", &["backoff", "error_chain", "reference", "subnet"]),
-    ("repository", &["backoff", "durable_file", "error_chain", "registry", "volumes"]),
-    ("network", &["error_chain", "subnet"]),
-    ("names", &["supervision", "error_chain", "model"]),
-    ("proxy", &["error_chain", "model", "supervision", "trust"]),
-    ("runtime", &["tarball"]),
-    ("agent_core", &["subnet", "backoff", "model"]),
-    (
-        "agent",
-        &[
-            "repository",
-            "backoff",
-            "agent_core",
-            "error_chain",
-            "reference",
-            "durable_file",
-            "model",
-            "proto",
-            "trust",
-            "supervision",
-            "metrics",
-            "dial",
-            "image",
-            "registry",
-            "network",
-            "names",
-            "proxy",
-            "runtime",
-            "volumes",
-        ],
-    ),
-    (
-        "server",
-        &[
-            "version",
-            "data_planner",
-            "dns_planner",
-            "backoff",
-            "error_chain",
-            "reference",
-            "durable_file",
-            "model",
-            "manifest",
-            "store",
-            "consensus",
-            "manager",
-            "proto",
-            "trust",
-            "oidc",
-            "certificates",
-            "problems",
-            "notifications",
-            "supervision",
-            "metrics",
-            "dial",
-            "registry",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "version",
-            "durable_file",
-            "model",
-            "manifest",
-            "compose",
-            "proto",
-            "trust",
-            "oidc",
-            "backoff",
-            "dial",
-            "client",
-            "dashboard",
-            "registry",
-            "image_archive",
-            "volume_archive",
-            "tarball",
-        ],
-    ),
-    (
-        "host",
-        &[
-            "version",
-            "cli",
-            "durable_file",
-            "dial",
-            "client",
-            "model",
-            "proto",
-            "trust",
-            "server",
-            "agent",
-            "runtime",
-            "image",
-            "registry",
-            "network",
-            "supervision",
-        ],
-    ),
-    ("wharf", &["version", "cli", "host"]),
-    (
-        "sim",
-        &[
-            "problems",
-            "data_planner",
-            "error_chain",
-            "model",
-            "manifest",
-            "subnet",
-            "store",
-            "consensus",
-            "orchestrator",
-            "scheduler",
-            "manager",
-            "agent_core",
-            "server",
-        ],
-    ),
-];
+/// The folders of `crates`. A crate may depend on those of its own folder and of `shared`. The crates outside of the
+/// folders combine them.
+const GROUPS: [&str; 4] = ["user", "control", "node", "shared"];
 
 /// Pure crates and modules: state machines and functions without side effects.
 const PURE: &[&str] = &[
-    "reference/src",
-    "subnet/src",
-    "backoff/src",
-    "model/src",
-    "manifest/src",
-    "compose/src",
-    "store/src",
-    "consensus/src",
-    "orchestrator/src",
-    "scheduler/src",
-    "manager/src",
-    "oidc/src",
-    "certificates/src",
-    "problems/src",
-    "notifications/src",
-    "data_planner/src",
-    "dns_planner/src",
-    "agent_core/src",
-    "names/src/core",
-    "proxy/src/core",
+    "user/compose/src",
+    "control/certificates/src",
+    "control/consensus/src",
+    "control/data_planner/src",
+    "control/dns_planner/src",
+    "control/manager/src",
+    "control/notifications/src",
+    "control/orchestrator/src",
+    "control/problems/src",
+    "control/scheduler/src",
+    "node/agent_core/src",
+    "node/dns_resolver/src/core",
+    "node/proxy/src/core",
+    "shared/backoff/src",
+    "shared/image_name/src",
+    "shared/manifest/src",
+    "shared/model/src",
+    "shared/oidc/src",
+    "shared/store/src",
+    "shared/subnet/src",
 ];
+
+/// The only other crates that pure ones may use. They take types and formats from them.
+const FOR_PURE_CRATES: [&str; 2] = ["error_chain", "trust"];
+
+/// The crates that change a host, and know nothing about clusters.
+const WITHOUT_MODEL: [&str; 5] = ["image", "network", "restic", "runtime", "volumes"];
 
 /// Names that must not occur in pure code, with the reason.
 const FORBIDDEN: &[(&str, &str)] = &[
@@ -271,60 +110,46 @@ fn workspace() -> BTreeMap<String, Crate> {
 }
 
 #[test]
-fn crates_have_only_allowed_dependencies() {
-    let arrows: BTreeMap<&str, BTreeSet<&str>> =
-        ALLOWED_DEPENDENCIES.iter().map(|(name, may)| (*name, may.iter().copied().collect())).collect();
+fn dependencies_follow_the_folders() {
+    let all = workspace();
+    let ungrouped = Vec::from_iter(all.iter().filter(|(_, one)| one.group.is_none()).map(|(name, _)| name));
+    assert_eq!(ungrouped, ["linux_commands", "sim", "wharf"], "a new crate belongs in one of {GROUPS:?}");
     let mut broken = Vec::new();
-    for entry in fs::read_dir(crates()).expect("the crates") {
-        let path = entry.expect("an entry").path();
-        let Ok(manifest) = fs::read_to_string(path.join("Cargo.toml")) else { continue };
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let Some(may) = arrows.get(name.as_str()) else {
-            broken.push(format!("crate {name} is not in the table of dependencies"));
-            continue;
-        };
-        for dependency in section_names(&manifest, "[dependencies]") {
-            if arrows.contains_key(dependency.as_str()) && !may.contains(dependency.as_str()) {
-                broken.push(format!("{name} must not depend on {dependency}"));
-            }
+    for (name, user) in &all {
+        for (used_name, used) in user.dependencies.iter().filter_map(|name| all.get_key_value(name)) {
+            let reason = if user.group.is_some() && ![user.group, Some("shared")].contains(&used.group) {
+                "it is in another folder"
+            } else if user.is_pure() && !used.is_pure() && !FOR_PURE_CRATES.contains(&used_name.as_str()) {
+                "it is not pure"
+            } else if WITHOUT_MODEL.contains(&name.as_str()) && used_name == "model" {
+                "it describes clusters"
+            } else {
+                continue;
+            };
+            broken.push(format!("{name} must not depend on {used_name}: {reason}"));
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
-/// The crates that need Linux, or that only daemons need.
-const LINUX_CRATES: &[&str] = &[
-    "host",
-    "agent",
-    "server",
-    "runtime",
-    "network",
-    "proxy",
-    "names",
-    "image",
-    "volumes",
-    "repository",
-    "supervision",
-    "metrics",
-];
+/// The shared crates that only daemons need.
+const FOR_DAEMONS: [&str; 2] = ["supervision", "metrics"];
 
 /// Paths that exist only on Linux compile everywhere, so `tests/macos` does not find them.
 #[test]
 fn the_command_line_needs_no_linux() {
-    let (mut waiting, mut needed) = (vec!["cli".to_owned()], BTreeSet::new());
+    let all = workspace();
+    let (mut waiting, mut needed) = (vec!["cli"], BTreeMap::new());
     while let Some(name) = waiting.pop() {
-        let Ok(manifest) = fs::read_to_string(crates().join(&name).join("Cargo.toml")) else { continue };
-        let dependencies = section_names(&manifest, "[dependencies]");
-        for linux in LINUX_CRATES {
-            assert!(!dependencies.contains(*linux), "{name} is in the command line, but depends on {linux}");
-        }
-        if needed.insert(format!("{name}/src")) {
-            waiting.extend(dependencies);
+        let Some(found) = all.get(name) else { continue };
+        assert!(!FOR_DAEMONS.contains(&name), "the command line depends on {name}");
+        if needed.insert(name, found).is_none() {
+            waiting.extend(found.dependencies.iter().map(String::as_str));
         }
     }
     // Pure crates name only the paths of nodes and containers.
-    needed.retain(|sources| !PURE.contains(&sources.as_str()));
-    for file in needed.iter().flat_map(|sources| rust_files(&crates().join(sources))) {
+    needed.retain(|_, one| !one.is_pure());
+    for file in needed.values().flat_map(|one| rust_files(&one.folder.join("src"))) {
         for item in
             code(&file).split("\n}\n").filter(|item| item.contains("\"/proc") || item.contains("\"/sys"))
         {
@@ -337,12 +162,12 @@ fn the_command_line_needs_no_linux() {
     }
 }
 
-/// Returns the first segment of each path after `crate::`, also of those in a group such as `crate::{a::{b, c}, d}`.
-fn imported_modules(code: &str) -> BTreeSet<String> {
+/// Returns the first segment of each path after a prefix, also of those in a group such as `crate::{a::{b, c}, d}`.
+fn imported_modules(code: &str, prefix: &str) -> BTreeSet<String> {
     let first_word =
         |path: &str| path.trim_start().chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect();
     let mut modules = BTreeSet::new();
-    for path in code.split("crate::").skip(1) {
+    for path in code.split(prefix).skip(1) {
         modules.insert(first_word(path));
         let mut depth = 0;
         for (at, character) in path.char_indices() {
@@ -357,9 +182,12 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
     modules
 }
 
-/// Returns the module that `crate::name` leads to: that of this name, the one from which the root re-exports the name,
-/// or else the root itself.
-fn owner(sources: &Path, name: &str) -> String {
+/// Returns the module in a folder that a name leads to: that of this name, the one from which the root of the crate
+/// re-exports the name, or else that root. `None` for the items of the parent of an inner folder.
+fn owner(sources: &Path, name: &str) -> Option<String> {
+    if !sources.ends_with("src") {
+        return sources.join(name).with_extension("rs").exists().then(|| name.to_owned());
+    }
     for statement in code(&sources.join("lib.rs")).split(';') {
         let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_');
         let words: Vec<&str> = words.filter(|word| !["", "crate", "self"].contains(word)).collect();
@@ -371,35 +199,45 @@ fn owner(sources: &Path, name: &str) -> String {
             _ => {}
         }
     }
-    "lib".to_owned()
+    Some("lib".to_owned())
 }
 
 #[test]
 fn imports_are_followed_through_re_exports() {
-    let owners = ["replica", "Action", "Core"].map(|name| owner(&crates().join("agent_core/src"), name));
-    assert_eq!(owners, ["replica", "action", "lib"]);
+    let owners = ["replica", "Action", "Core"].map(|name| owner(&crates().join("node/agent_core/src"), name));
+    assert_eq!(owners.map(Option::unwrap_or_default), ["replica", "action", "lib"]);
 }
 
-/// Unit tests at the end of a file may import any module.
-#[test]
-fn top_level_modules_of_cli_and_agent_have_no_import_cycle() {
-    let mut cycles = BTreeMap::new();
-    for name in ["cli", "host", "agent", "agent_core"] {
-        let sources = crates().join(name).join("src");
-        let mut imports = BTreeSet::new();
-        for file in rust_files(&sources) {
-            let top = file.ancestors().find(|path| path.parent() == Some(&sources));
-            let module = top.and_then(Path::file_stem).expect("a module").to_string_lossy();
-            let mut code = code(&file);
-            if file.parent() == Some(&sources) || file.ends_with(format!("src/{module}/mod.rs")) {
-                code = code.replace("super::", "crate::");
-            }
-            let names = imported_modules(code.split("mod tests {").next().unwrap_or_default());
-            let mut used: BTreeSet<String> =
-                names.iter().filter(|name| !name.is_empty()).map(|name| owner(&sources, name)).collect();
-            used.remove(&*module);
-            imports.extend(used.into_iter().map(|used| (module.to_string(), used)));
+/// Returns which modules in a folder import which others. `prefix` is the path that leads to them in the code.
+fn imports_between(folder: &Path, prefix: &str) -> BTreeSet<(String, String)> {
+    let mut imports = BTreeSet::new();
+    for file in rust_files(folder) {
+        let top = file.ancestors().find(|path| path.parent() == Some(folder));
+        let module = top.and_then(Path::file_stem).expect("a module").to_string_lossy();
+        let mut code = code(&file);
+        if file.parent() == Some(folder) || file.ends_with(format!("{module}/mod.rs")) {
+            code = code.replace("super::", prefix);
         }
+        // Unit tests at the end of a file may import any module.
+        let names = imported_modules(code.split("mod tests {").next().unwrap_or_default(), prefix);
+        let used = names.iter().filter(|name| !name.is_empty()).filter_map(|name| owner(folder, name));
+        imports.extend(used.filter(|used| *used != module).map(|used| (module.to_string(), used)));
+    }
+    imports
+}
+
+#[test]
+fn modules_of_cli_and_agent_have_no_import_cycle() {
+    let mut cycles = BTreeMap::new();
+    for (name, prefix) in [
+        ("user/cli/src", "crate::"),
+        ("linux_commands/src", "crate::"),
+        ("node/agent_core/src", "crate::"),
+        ("node/agent/src", "crate::"),
+        ("node/agent/src/host", "host::"),
+    ] {
+        let mut imports = imports_between(&crates().join(name), prefix);
+        assert!(!imports.is_empty(), "no imports were found in {name}");
         // An import is in no cycle unless one leads to it and one continues it.
         let mut before = BTreeSet::new();
         while before != imports {
@@ -424,8 +262,7 @@ fn with_included_files(file: PathBuf) -> Vec<PathBuf> {
 #[test]
 fn declared_dependencies_are_used() {
     let root = crates().join("..");
-    let mut packages: Vec<PathBuf> =
-        fs::read_dir(crates()).expect("the crates").map(|entry| entry.expect("an entry").path()).collect();
+    let mut packages = Vec::from_iter(workspace().into_values().map(|one| one.folder));
     packages.push(root.join("tests"));
     let (mut declared, mut unused) = (BTreeSet::new(), Vec::new());
     for package in packages {
@@ -520,7 +357,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
 #[test]
 fn certificates_and_tokens_use_the_wall_clock() {
     let source = |file: &Path| fs::read_to_string(file).expect("a source file");
-    let server = crates().join("server/src");
+    let server = crates().join("control/server/src");
     let steady: BTreeSet<PathBuf> = USES_MONOTONIC_CLOCK.iter().map(|file| server.join(file)).collect();
     let counts = |file: &PathBuf| {
         let text = source(file);
@@ -529,7 +366,7 @@ fn certificates_and_tokens_use_the_wall_clock() {
     let counting: BTreeSet<PathBuf> = rust_files(&server).into_iter().filter(counts).collect();
     assert_eq!(counting, steady);
     let of_certificates =
-        ["session/renewal.rs", "session/endpoints.rs"].map(|file| crates().join("agent/src").join(file));
+        ["session/renewal.rs", "session/endpoints.rs"].map(|file| crates().join("node/agent/src").join(file));
     let steady = of_certificates.iter().filter(|file| source(file).contains("clock.now()"));
     assert_eq!(steady.collect::<Vec<_>>(), Vec::<&PathBuf>::new());
 }
