@@ -75,6 +75,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("wharf-notify-{}", std::process::id()));
         let systemd = UnixDatagram::bind(&folder).expect("a socket");
         systemd.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
+        #[expect(clippy::disallowed_methods, reason = "systemd passes its socket in the environment")]
         // SAFETY: no other thread of this test binary reads the environment.
         unsafe {
             std::env::set_var("NOTIFY_SOCKET", &folder);

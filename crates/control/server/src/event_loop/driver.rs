@@ -224,7 +224,8 @@ impl Driver {
         let began = Instant::now();
         let run = catch_unwind(AssertUnwindSafe(|| worker.run(thread)));
         let Ok(count) = run else {
-            // The panic hook has printed the panic. Only the state on disk can be trusted now.
+            // The panic hook has printed the panic.
+            #[expect(clippy::disallowed_methods, reason = "only the state on disk can be trusted now")]
             std::process::abort();
         };
         if count > 0 {

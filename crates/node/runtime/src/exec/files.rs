@@ -59,6 +59,7 @@ pub(super) fn perform(
 
 /// Returns the exit code.
 fn run(operation: &FileOperation) -> io::Result<i32> {
+    #[expect(clippy::disallowed_methods, reason = "this process has one thread, and only this task")]
     let enter = |directory: &str| std::env::set_current_dir(directory).map_err(about(Path::new(directory)));
     // The buffers of the standard library belong to the process from which this one was forked.
     let stream = |fd: std::os::fd::BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
