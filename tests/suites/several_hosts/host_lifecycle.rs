@@ -179,3 +179,21 @@ fn a_login_that_waits_shows_its_message_and_is_not_cut_off() {
         hosts.host(1).sh("kill $(cat /run/opener)");
     }
 }
+
+#[test]
+fn uninstalled_servers_return_although_the_cluster_has_no_quorum() {
+    let (_hosts, laptop) = rent(3);
+    let uninstall = |host: u8| laptop.ok(&format!("ssh root@10.77.0.1{host} wharf host uninstall"));
+    laptop.ok("wharf host add root@10.77.0.11; wharf config set kept KEY=1");
+    uninstall(1);
+    laptop.says("wharf host add root@10.77.0.11 --dry-run", 0, &["gets wharf again"]);
+    laptop.says("wharf host add root@10.77.0.11; wharf config ls", 0, &["host-1 is ready", "kept"]);
+
+    uninstall(1);
+    laptop.says(&format!("wharf context rm default; wharf host add {ALL}"), 0, &["create the context"]);
+    for host in [2, 3] {
+        uninstall(host);
+    }
+    laptop.says("wharf host add root@10.77.0.12 root@10.77.0.13; wharf config ls", 0, &["kept"]);
+    wait_for_hosts(&laptop, "host-1 ready ready,host-2 ready ready,host-3 ready ready");
+}

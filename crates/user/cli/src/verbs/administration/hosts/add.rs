@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use client::{ConnectionTarget, overview};
+use client::{ConnectionTarget, overview, text::shell_word};
 use dial::ssh;
 use model::{ClusterId, Name, NodeReadiness};
 use proto::v1::{
@@ -54,7 +54,8 @@ struct Situation {
 }
 
 pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
-    let (mut now, context) = (Situation::examine(global, &args).await?, context_name(&args)?);
+    let Some(mut now) = Situation::examine(global, &args).await? else { return Ok(Code::Done) };
+    let context = context_name(&args)?;
     if let Some(host) = now.hosts.iter().find(|host| now.cluster.is_none() && host.facts.server.is_some())
         && !is_known(host)?
     {
@@ -115,7 +116,8 @@ pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
 }
 
 impl Situation {
-    async fn examine(global: &Global, args: &Add) -> Result<Situation, Failure> {
+    /// Returns `None` if a dry run cannot get further than the return of uninstalled servers.
+    async fn examine(global: &Global, args: &Add) -> Result<Option<Situation>, Failure> {
         let names =
             BTreeMap::from_iter(args.hosts.iter().cloned().zip(args.names.iter().map(Name::to_string)));
         let distinct = BTreeSet::from_iter(names.values()).len();
@@ -123,8 +125,34 @@ impl Situation {
             let failure = Failure::new("--name needs a different name for each host, in their order");
             return Err(failure.help("for example: wharf host add root@a root@b --name web-1,web-2"));
         }
-        let (cluster, mut opener) = (existing(global, args).await?, Opener::new(&args.options.from));
-        opener.open(&args.hosts).await;
+        let mut found = existing(global, args).await;
+        let mut opener = Opener::new(&args.options.from);
+        if found.as_ref().err().is_none_or(|failure| !failure.error().is_denied) {
+            opener.open(&args.hosts).await;
+        }
+        // Without its uninstalled servers, the cluster may have no quorum.
+        let mut uninstalled = Vec::new();
+        for host in opener.hosts.iter_mut().filter(|host| host.facts.is_uninstalled) {
+            let Some(server) = host.facts.server else { continue };
+            let is_meant = match &found {
+                Ok(Some(_)) => false,
+                Ok(None) => !is_known(host)?,
+                Err(_) => selected_id(global, args)? == Some(ClusterId(server.cluster)),
+            };
+            uninstalled.extend(is_meant.then_some(host));
+        }
+        if !uninstalled.is_empty() {
+            if !reinstall(uninstalled, args).await? {
+                return Ok(None);
+            }
+            found = existing(global, args).await;
+        }
+        if found.is_err() {
+            for host in &opener.hosts {
+                host.execute(Step::DeleteUploads).await.ok();
+            }
+        }
+        let cluster = found?;
         let obstacles = opener.failures.drain(..).map(|(_, reason)| reason).collect();
         let mut members = Members::default();
         if let Some(cluster) = &cluster {
@@ -150,7 +178,7 @@ impl Situation {
         }
         let mut hosts = opener.hosts;
         hosts.retain(|host| args.hosts.contains(&host.destination) || members.node_of(&host.facts).is_some());
-        Ok(Situation { cluster, members, hosts, names, obstacles })
+        Ok(Some(Situation { cluster, members, hosts, names, obstacles }))
     }
 
     /// Gives new hosts the names of the lost ones that they replace. Returns the members without those.
@@ -264,6 +292,37 @@ impl Situation {
     }
 }
 
+/// Returns the cluster of the context that the command extends, without asking a server.
+fn selected_id(global: &Global, args: &Add) -> Result<Option<ClusterId>, Failure> {
+    let name = match &args.new {
+        Some(name) => Some(name.to_string()),
+        None => global.selected_context()?,
+    };
+    let Some(name) = name else { return Ok(None) };
+    Ok(Some(Contexts::read()?.get(&name)?.remote_cluster(&name)?.token.token.cluster))
+}
+
+/// Shows the return of uninstalled servers, and returns whether it was made.
+async fn reinstall(hosts: Vec<&mut Remote>, args: &Add) -> Result<bool, Failure> {
+    let line = |host: &&mut Remote| {
+        let cluster = ClusterId(host.facts.clusters().next().unwrap_or_default());
+        format!("{} gets wharf again, and starts its server of cluster {cluster}", host.destination)
+    };
+    if !approve(&Vec::from_iter(hosts.iter().map(line)), Vec::new(), &args.options)? {
+        return Ok(false);
+    }
+    for host in hosts {
+        host.execute(Step::Install { program: host.program.clone().into() }).await?;
+        if let Err(failure) = host.execute(Step::Start(Daemon::Server)).await {
+            // The program may be older than the data. Only an uninstalled host gets another one in the next attempt.
+            host.run(&format!("{} host uninstall", shell_word(&host.program)), &[]).await.ok();
+            return Err(failure.help("if the cluster had a newer release, run this command with that one"));
+        }
+        host.examine().await?;
+    }
+    Ok(true)
+}
+
 fn replaced_by<'a>(host: &Remote, part: &Part, members: &'a Members) -> Option<Member<'a>> {
     let name = members.names().find(|name| *name == part.name)?;
     members.name_of(&host.facts).is_none().then(|| members.named(name))
@@ -296,7 +355,7 @@ async fn existing(global: &Global, args: &Add) -> Result<Option<Cluster>, Failur
         },
     };
     cluster.map(Some).map_err(|failure| {
-        failure.help("to create another cluster instead of extending this one, add --new with a new name")
+        failure.help("name all its uninstalled servers to bring them back; to create another cluster, add --new with a name that no context has")
     })
 }
 
@@ -327,9 +386,11 @@ fn describe(host: &Remote, part: &Part, members: &Members) -> String {
         part.is_server && members.server_of(&host.facts).is_none(),
     ) {
         (true, false) if host.facts.is_uninstalled => "gets wharf again",
+        (true, false) if host.facts.agent.is_some_and(|agent| agent.pid.is_none()) => "starts its agent",
         (true, false) => "stays as it is",
         (true, true) => "becomes a server too",
         (false, true) => "becomes a server and a node",
+        (false, false) if part.is_server => "is a server, and becomes a node too",
         (false, false) => "becomes a node",
     };
     let instead = replaced_by(host, part, members).map_or("", |_| " in place of the lost host of that name");
