@@ -123,8 +123,9 @@ fn hosts_are_added_and_removed_in_every_state() {
     laptop.says("wharf host add root@10.77.0.12", 0, &["delete the data of its removed server"]);
     wait_for_hosts(&laptop, healthy);
     laptop.ok("ssh root@10.77.0.12 wharf host uninstall");
-    laptop.says("wharf host rm host-2", 1, &["has copies of volumes that the cluster does not know"]);
+    laptop.says("wharf host rm host-2", 1, &["has a copy of data.1", "wharf node rm --force host-2"]);
     laptop.says("wharf node rm --force host-2; wharf host rm host-2", 0, &["host-2 is removed"]);
+    laptop.says("wharf host rm host-2", 1, &["no host of the cluster is named host-2"]);
     assert!(!hosts.host(2).path("/var/lib/wharf/server").exists());
     wait_for_hosts(&laptop, "host-1 ready ready,host-3 ready ready");
 }
@@ -196,4 +197,28 @@ fn uninstalled_servers_return_although_the_cluster_has_no_quorum() {
     }
     laptop.says("wharf host add root@10.77.0.12 root@10.77.0.13; wharf config ls", 0, &["kept"]);
     wait_for_hosts(&laptop, "host-1 ready ready,host-2 ready ready,host-3 ready ready");
+}
+
+#[test]
+fn the_advice_for_a_lost_volume_without_backups_leads_to_the_return_of_its_host() {
+    let (hosts, laptop) = rent(3);
+    laptop
+        .ok("wharf host add root@10.77.0.11 root@10.77.0.12; wharf volume import data.1 site --node host-2");
+    laptop.reinstall(&hosts, 2);
+    wait_for("the loss", Duration::from_secs(90), || {
+        Some(laptop.ok("wharf get nodes")).filter(|nodes| !nodes.contains("down")).map_or(Ok(()), Err)
+    });
+    // The lost host does not count for the usual number of servers.
+    laptop.says("wharf host add root@10.77.0.13 --dry-run", 0, &["becomes a node"]);
+    laptop.says("wharf host add root@10.77.0.12", 1, &["wharf backup recover-host host-2"]);
+    laptop.says(
+        "wharf backup recover-host host-2",
+        1,
+        &["wharf node rm --force host-2", "wharf volume rm data.1"],
+    );
+    laptop.says(
+        "wharf node rm --force host-2; wharf volume rm data.1; wharf host add root@10.77.0.12",
+        0,
+        &["host-2 is ready"],
+    );
 }

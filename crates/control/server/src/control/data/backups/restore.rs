@@ -142,8 +142,9 @@ impl Control {
             (None, None) => Vec::new(),
             (None, Some(only)) => {
                 return Err(Status::failed_precondition(format!(
-                    "{name} has the only copy of {0}, and the cluster has no backups. Start the host if you can; \
-                     otherwise `wharf volume rm {0}` gives that data up",
+                    "{name} has the only copy of {0}, and the cluster has no backups. Start the host if you can. To give \
+                     that data up, run `wharf node rm --force {name}`, delete the services that use it, as with `wharf \
+                     down`, run `wharf volume rm {0}`, and deploy again",
                     only.key
                 )));
             }

@@ -70,8 +70,9 @@ pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
         now.members = now.cluster.insert(create_context(&context, host).await?).members().await?;
     }
     let staying = now.replace_lost_hosts().await?;
-    let count = BTreeSet::from_iter(staying.names()).len()
-        + now.hosts.iter().filter(|host| staying.name_of(&host.facts).is_none()).count();
+    let working = staying.names().filter(|name| !staying.named(name).is_lost());
+    let examined = now.hosts.iter().map(|host| staying.name_of(&host.facts).unwrap_or(&host.destination));
+    let count = BTreeSet::from_iter(working.chain(examined)).len();
     let usual = now.members.servers.len().max(if count < 3 { 1 } else { 3 });
     let servers = args.servers.map_or(usual, usize::from);
 

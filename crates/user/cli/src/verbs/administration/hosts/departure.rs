@@ -23,8 +23,13 @@ pub(super) async fn obstacles(
     let is_down = node.readiness == NodeReadiness::Down;
     // A down node cannot delete its leftovers, and the cluster does not need them.
     let is_leftover = |copy: &&volumes::UnknownCopy| copy.is_partial || copy.expires_at.is_some();
+    let force = if is_down {
+        format!("; `wharf node rm --force {name}` leaves it on that disk")
+    } else {
+        String::new()
+    };
     let unknown = volumes.unknown.iter().filter(|copy| copy.node == name && !(is_down && is_leftover(copy)));
-    all.extend(unknown.map(|it| format!("{name} has a copy of {}: {}", it.volume, it.advice())));
+    all.extend(unknown.map(|it| format!("{name} has a copy of {}: {}{force}", it.volume, it.advice())));
     let there = volumes.volumes.iter().filter(|it| it.node == name).map(|it| it.volume.key.to_string());
     if is_down {
         let there = Vec::from_iter(there);

@@ -62,6 +62,10 @@ pub(super) async fn run(global: &Global, named: &str, options: &Options) -> Resu
             (None, vec![format!("{} still works, but {}", member.name, as_cause(&failure))])
         }
         (Err(failure), None) => {
+            let failure = Failure::new(format!(
+                "no host of the cluster is named {named}, and it cannot be examined as a destination"
+            ))
+            .because(as_cause(&failure));
             return Err(failure.help("name a host of `wharf host ls`, or its destination of ssh"));
         }
     };
