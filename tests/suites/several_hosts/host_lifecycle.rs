@@ -52,6 +52,8 @@ fn a_colleague_follows_new_servers_and_a_revocation_reaches_a_host_that_was_off(
         &["one", "ubuntu@10.77.0.11"],
     );
 
+    laptop.says(&format!("{AS_BOB}; wharf cluster upgrade --dry-run"), 1, &["this login runs no commands"]);
+
     laptop.ok("wharf host add root@10.77.0.12 root@10.77.0.13");
     (2..=3).for_each(|host| wait_for_keys(host, "1"));
     laptop.ok(&format!("{AS_BOB}; wharf whoami"));

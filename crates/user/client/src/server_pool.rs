@@ -252,6 +252,12 @@ impl Unreachable {
             .tried
             .iter()
             .fold(failure, |failure, error| failure.because(format!("{}: {}", error.way, root_cause(error))));
+        if self.tried.iter().any(|error| dial::ssh::parse(&error.way).is_some()) {
+            return failure.help(
+                "plain `ssh` to these hosts shows the cause. If the cluster has other hosts by now, or your token was \
+                 revoked with its SSH key, ask an administrator for a new token",
+            );
+        }
         failure.help("check the server addresses (`wharf context show`) and the firewalls in between")
     }
 }

@@ -54,6 +54,14 @@ pub async fn admit(global: &Global, key: &Path) -> Result<Guest, Failure> {
         let failure = Failure::new("--ssh-key needs a server whose SSH destination is known");
         return Err(failure.help("run `wharf host add` with the servers once, or omit the option"));
     }
+    for (destination, _) in addresses.iter().filter_map(|address| ssh::parse(address)) {
+        if !ssh::Destination::of(destination).await.is_direct() {
+            warn_of(&[format!(
+                "you reach {destination} through a jump host, so the user of this token needs a login there, and your \
+                 entry for it in ~/.ssh/config"
+            )]);
+        }
+    }
     Ok(Guest { key: (members.level >= FeatureLevel::SSH_ACCESS.0).then_some(key), addresses })
 }
 

@@ -128,6 +128,12 @@ impl Remote {
                 let help = "check the password of sudo; without a terminal, it is read from standard input";
                 host.run("true", &[]).await.map_err(|failure| failure.help(help))?;
             }
+            _ if system.is_empty() => {
+                return Err(Failure::new(
+                    "this login runs no commands, like the key of `wharf token create --ssh-key`",
+                )
+                .help("changes of hosts need a login as root or with sudo; name such a destination"));
+            }
             _ => {
                 return Err(Failure::new("the user is not root, and has no sudo")
                     .help("log in as root, or install sudo"));

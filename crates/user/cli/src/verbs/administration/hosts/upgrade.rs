@@ -170,8 +170,13 @@ fn obstacles(hosts: &[Remote], members: &Members) -> Vec<String> {
         .map(|it| it.name())
         .chain(servers)
         .collect();
-    let mut all = Vec::from_iter(missing.iter().map(|name| {
-        format!("{name} was not examined; name its destination, as in `wharf cluster upgrade root@{name}`, or remove it if it is lost")
+    let mut all = Vec::from_iter(missing.iter().map(|name| match members.named(name).is_lost() {
+        true => format!(
+            "{name} was not examined, and is down; start it, or remove it with `wharf host rm {name}`"
+        ),
+        false => format!(
+            "{name} was not examined; name your login there, as in `wharf cluster upgrade root@{name}`"
+        ),
     }));
     for Remote { destination, facts, .. } in hosts {
         let mut daemons = members
