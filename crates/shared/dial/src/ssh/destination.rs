@@ -30,8 +30,7 @@ pub struct Destination {
 
 impl Destination {
     pub async fn of(name: &str) -> Destination {
-        let output =
-            Command::new("ssh").args(["-G", "--", &argument(name)]).stdin(Stdio::null()).output().await;
+        let output = Command::new("ssh").arg("-G").args(operands(name)).stdin(Stdio::null()).output().await;
         let settings = output.map(|it| String::from_utf8_lossy(&it.stdout).into_owned()).unwrap_or_default();
         Destination { name: name.to_owned(), settings }
     }
@@ -86,7 +85,7 @@ impl Destination {
             // The process for a jump host inherits the variables, but not the option.
             command.arg("-oBatchMode=yes").envs([("SSH_ASKPASS_REQUIRE", "force"), ("SSH_ASKPASS", "false")]);
         }
-        command.args(["--", &argument(&self.name)]);
+        command.args(operands(&self.name));
         command
     }
 
@@ -101,6 +100,15 @@ impl Destination {
         }
         options
     }
+}
+
+/// Returns the last arguments of `ssh`. Some versions refuse a URL with an IPv6 address.
+fn operands(destination: &str) -> Vec<String> {
+    let Some((host, rest)) = destination.split_once(']') else {
+        return vec!["--".to_owned(), argument(destination)];
+    };
+    let port = rest.strip_prefix(':').map(|port| format!("-p{port}"));
+    port.into_iter().chain(["--".to_owned(), host.replacen('[', "", 1)]).collect()
 }
 
 /// `ssh` accepts a port only in a URL.
@@ -123,6 +131,14 @@ mod tests {
         assert!(with("connecttimeout 90\nserveraliveinterval 60\n").limits().is_empty());
         assert!(with("proxyjump gate\nserveraliveinterval 60\n").limits().is_empty());
         assert_eq!(with("controlpath /mine\n").own_socket(), None);
+    }
+
+    #[test]
+    fn ports_reach_ssh_in_a_form_that_it_accepts() {
+        assert_eq!(operands("root@[fd77::11]:23"), ["-p23", "--", "root@fd77::11"]);
+        assert_eq!(operands("[fd77::11]"), ["--", "fd77::11"]);
+        assert_eq!(operands("root@fd77::11"), ["--", "root@fd77::11"]);
+        assert_eq!(operands("root@a.test:23"), ["--", "ssh://root@a.test:23"]);
     }
 
     #[test]
