@@ -73,6 +73,8 @@ pub async fn stop_signal() {
         return std::future::pending().await;
     };
     signals.next().await;
+    // A further signal must not cut the shutdown short.
+    std::mem::forget(signals);
 }
 
 /// Requests SIGTERM from the kernel when the parent process ends, so that no daemon outlives `wharf dev`.

@@ -1,4 +1,6 @@
 //! Signals that interrupt a command.
+//!
+//! Handlers of signals cannot be removed. So while a command has no listener, a task ends the process in their place.
 
 use std::{
     process::{Command, ExitCode},
@@ -6,20 +8,54 @@ use std::{
 };
 
 use futures_util::future::select_all;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::{
+    runtime::Handle,
+    signal::unix::{Signal, SignalKind, signal},
+};
 
 use crate::exit::{Code, Failure, OrFail as _};
 
 /// The number of listeners for Ctrl-C that were created.
 static LISTENERS: AtomicU64 = AtomicU64::new(0);
+/// The number of those that still exist.
+static LIVE_LISTENERS: AtomicU64 = AtomicU64::new(0);
 /// Whether the command listens for SIGTERM itself.
 static HEEDS_TERMINATION: AtomicBool = AtomicBool::new(false);
 /// The exit code after SIGTERM, as in shells.
 const TERMINATED: i32 = 128 + SignalKind::terminate().as_raw_value();
 
-/// A listener for signals. After its creation, these signals no longer end the process.
+/// Counts a listener for Ctrl-C. When the last one is dropped, Ctrl-C ends the process until there is another.
 #[derive(Debug)]
-pub struct Signals(Vec<Signal>);
+struct Listening;
+
+impl Listening {
+    fn begin() -> Listening {
+        LISTENERS.fetch_add(1, Ordering::Relaxed);
+        LIVE_LISTENERS.fetch_add(1, Ordering::Relaxed);
+        Listening
+    }
+}
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        let was_last = LIVE_LISTENERS.fetch_sub(1, Ordering::Relaxed) == 1;
+        let Some(runtime) = Handle::try_current().ok().filter(|_| was_last) else { return };
+        let Ok(mut ctrl_c) = signal(SignalKind::interrupt()) else { return };
+        let created = LISTENERS.load(Ordering::Relaxed);
+        runtime.spawn(async move {
+            if ctrl_c.recv().await.is_some() && LISTENERS.load(Ordering::Relaxed) == created {
+                std::process::exit(Code::Interrupted as i32);
+            }
+        });
+    }
+}
+
+/// A listener for signals, which then do not end the process.
+#[derive(Debug)]
+pub struct Signals {
+    signals: Vec<Signal>,
+    _listening: Listening,
+}
 
 impl Signals {
     pub fn ctrl_c() -> Result<Signals, Failure> {
@@ -27,22 +63,18 @@ impl Signals {
     }
 
     pub fn ctrl_c_or(others: &[SignalKind]) -> Result<Signals, Failure> {
-        LISTENERS.fetch_add(1, Ordering::Relaxed);
         let kinds = [SignalKind::interrupt()].into_iter().chain(others.iter().copied());
-        let signals = kinds.map(signal).collect::<Result<_, _>>();
-        signals.map(Signals).or_fail("signals cannot be received")
+        let signals = kinds.map(signal).collect::<Result<_, _>>().or_fail("signals cannot be received")?;
+        Ok(Signals { signals, _listening: Listening::begin() })
     }
 
     /// Waits for any of the signals. Cancel safe.
     pub async fn next(&mut self) {
-        select_all(self.0.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
+        select_all(self.signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
     }
 }
 
 /// Runs work that cleans up when it is dropped. Returns `None` if Ctrl-C or SIGTERM has ended it.
-///
-/// Handlers of signals cannot be removed. So afterwards, a task ends the process at each of them, until the
-/// command creates another listener.
 pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>, Failure> {
     let mut ctrl_c = Signals::ctrl_c()?;
     let mut terminate = signal(SignalKind::terminate()).or_fail("signals cannot be received")?;
@@ -52,17 +84,9 @@ pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>,
         _ = terminate.recv() => None,
         result = work => Some(result),
     };
-    let listeners = LISTENERS.load(Ordering::Relaxed);
     tokio::spawn(async move {
-        loop {
-            tokio::select! {
-                _ = terminate.recv() => if !HEEDS_TERMINATION.load(Ordering::Relaxed) {
-                    std::process::exit(TERMINATED);
-                },
-                () = ctrl_c.next() => if LISTENERS.load(Ordering::Relaxed) == listeners {
-                    std::process::exit(Code::Interrupted as i32);
-                },
-            }
+        if terminate.recv().await.is_some() && !HEEDS_TERMINATION.load(Ordering::Relaxed) {
+            std::process::exit(TERMINATED);
         }
     });
     Ok(result)
@@ -70,21 +94,27 @@ pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>,
 
 /// A listener for the signals that would end this program: SIGINT, SIGTERM, and SIGHUP unless that is ignored.
 #[derive(Debug)]
-pub struct Endings(Vec<(SignalKind, Signal)>);
+pub struct Endings {
+    signals: Vec<(SignalKind, Signal)>,
+    _listening: Listening,
+}
 
 impl Endings {
     pub fn listen() -> Result<Endings, Failure> {
-        LISTENERS.fetch_add(1, Ordering::Relaxed);
         HEEDS_TERMINATION.store(true, Ordering::Relaxed);
         let hangup = (!ignores_hangup()).then(SignalKind::hangup);
         let kinds = [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup);
         let signals = kinds.map(|kind| signal(kind).map(|signal| (kind, signal))).collect::<Result<_, _>>();
-        signals.map(Endings).or_fail("signals cannot be received")
+        Ok(Endings {
+            signals: signals.or_fail("signals cannot be received")?,
+            _listening: Listening::begin(),
+        })
     }
 
     pub async fn next(&mut self) -> SignalKind {
-        let (_, index, _) = select_all(self.0.iter_mut().map(|(_, signal)| Box::pin(signal.recv()))).await;
-        self.0[index].0
+        let (_, index, _) =
+            select_all(self.signals.iter_mut().map(|(_, signal)| Box::pin(signal.recv()))).await;
+        self.signals[index].0
     }
 }
 

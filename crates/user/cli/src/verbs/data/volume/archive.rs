@@ -72,6 +72,8 @@ pub(super) async fn back_up(client: &mut Client, key: &VolumeKey, path: &Path) -
         bytes => format!("received {}", size(bytes)),
     };
     let label = key.to_string();
+    // Ctrl-C must not end the process until the file has its name.
+    let _until_persisted = partial.as_ref().map(|_| Signals::ctrl_c()).transpose()?;
     tokio::select! {
         written = transfer::show(&label, state, writing) => written?,
         () = interrupted(!is_stdout) => {
