@@ -125,7 +125,7 @@ impl<C: Codec> Manager<C> {
         let (hash, release) = (self.hash(&spec.template), self.next_release());
         // The same files from another checkout are no change.
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
-            spec.template = spec.template.with_checkouts_of(Some(&same.template));
+            spec.template = spec.template.to_inner().with_checkouts_of(Some(&same.template)).into();
         }
         let is_name =
             |text: &String| text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
@@ -188,7 +188,7 @@ impl<C: Codec> Manager<C> {
 /// Whether a spec that was made from a rolled back service leaves its routes and rules as they are.
 fn keeps_exposure(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
     state.kept_exposure(service).is_some() && {
-        let shown = service.spec.with_template(spec.template.clone());
+        let shown = service.spec.with_template(spec.template.to_inner());
         shown.routes == spec.routes && shown.allow_from == spec.allow_from
     }
 }

@@ -339,7 +339,7 @@ impl<C: Codec> Manager<C> {
             true => service.virtual_address,
             false => self.directory.unstored_addresses.assign(&service.key),
         };
-        let ServiceSpec { session_affinity, dual_stack, prefer_local, serve_unready, .. } = service.spec;
+        let ServiceSpec { session_affinity, dual_stack, prefer_local, serve_unready, .. } = *service.spec;
         let has_ready = self.state.replicas_of(&service.key).any(|replica| self.is_ready_endpoint(replica));
         let needs_primary = self.needs_primary(service);
         let missed_at = (needs_primary && !has_ready).then_some(now);

@@ -181,7 +181,7 @@ impl<'a> GrantCheck<'a> {
             Extent::InUse | Extent::OfOtherRoles => self.in_use(service).filter(counts).collect(),
         };
         let mut missing =
-            if counts(&&service.spec.template) { service.spec.needed_grants() } else { Vec::new() };
+            if counts(&&*service.spec.template) { service.spec.needed_grants() } else { Vec::new() };
         for needed in templates.into_iter().flat_map(ReplicaTemplate::needed_grants) {
             if missing.iter().all(|known| known.grant != needed.grant) {
                 let field = format!("{} of an earlier revision, which runs or can return,", needed.field);

@@ -45,7 +45,7 @@ impl<C: Codec> Manager<C> {
 
     /// Whether the route was deployed with this port regardless of the image, and no replica has that port closed.
     fn works_at(&self, service: &Service, route: &Route, port: u16) -> bool {
-        let (state, ServiceSpec { routes, template, .. }) = (self.proposed_state(), &service.spec);
+        let (state, ServiceSpec { routes, template, .. }) = (self.proposed_state(), &*service.spec);
         let is_same = |earlier: &Route| {
             earlier.name() == route.name()
                 && earlier.image_port == ImagePort::Never

@@ -78,8 +78,8 @@ pub fn to_yaml<'a>(declared: impl Into<Declared<'a>>, form: Form) -> String {
 pub fn check<'a>(declared: impl Into<Declared<'a>>) -> Result<(), Errors> {
     let declared = declared.into();
     let mut expected = declared.document();
-    expected.spec.template.restart_nonce = 0;
-    expected.spec.template = expected.spec.template.with_written(|_| false);
+    let template = model::ReplicaTemplate { restart_nonce: 0, ..expected.spec.template.to_inner() };
+    expected.spec.template = template.with_written(|_| false).into();
     if let Mode::Job(job) = &mut expected.spec.mode
         && job.trigger == Trigger::Attach
     {

@@ -71,6 +71,7 @@ mod script;
 pub mod service;
 pub mod settings;
 mod severity;
+mod shared;
 pub mod stage;
 pub mod template;
 pub mod token;
@@ -168,6 +169,7 @@ pub use service::{
 };
 pub use settings::{HeartbeatReply, Settings};
 pub use severity::Severity;
+pub use shared::Shared;
 pub use stage::{Baseline, BlueGreen, CanaryStep, Split, Stage, StagePosition, StageProgress, Strategy};
 pub use subnet::{
     AddressRange, Ipv6Subnet, Protocol, Subnet, SubnetError, ipv4_address, ipv6_address, is_link_local,

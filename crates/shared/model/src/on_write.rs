@@ -105,7 +105,7 @@ impl ServiceSpec {
     /// Turns the selected volumes with `onWrite` into ordinary ones.
     pub fn create_immediately(&mut self, is_selected: impl Fn(&Name) -> bool) {
         if self.template.on_write_volumes().any(&is_selected) {
-            *self = self.with_template(self.template.clone().with_written(is_selected));
+            *self = self.with_template(self.template.to_inner().with_written(is_selected));
             for (_, creation) in
                 self.template.creations_mut().filter(|(_, state)| **state == Creation::Written)
             {

@@ -108,7 +108,7 @@ impl Service {
         if !spec.begins_with_run() {
             return None;
         }
-        let (awaited, new) = (self.rollout.awaited_run, &spec.template);
+        let (awaited, new) = (self.rollout.awaited_run, &*spec.template);
         let is_same = *new == ReplicaTemplate { restart_nonce: new.restart_nonce, ..running.clone() };
         let is_restart = is_same && new.restart_nonce != running.restart_nonce;
         let has_succeeded = self.runs.last_success().is_some_and(|run| run.revision == self.revision);

@@ -10,7 +10,7 @@ use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
     ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
     Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs,
-    Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
+    Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -52,7 +52,7 @@ pub struct ServiceSpec {
     pub repairs: Repairs,
     pub replication: Replication,
     /// A change to the template creates a new revision. Changes to other fields do not.
-    pub template: ReplicaTemplate,
+    pub template: Shared<ReplicaTemplate>,
 }
 
 impl ServiceSpec {
@@ -85,7 +85,7 @@ impl ServiceSpec {
             backup: BackupPolicy::default(),
             repairs: Repairs::default(),
             replication: Replication::default(),
-            template,
+            template: template.into(),
         }
     }
 
@@ -94,7 +94,8 @@ impl ServiceSpec {
     ///
     /// A route stays if the template lacks its port. Without it, its requests could take a route with less protection.
     pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
-        let mut spec = ServiceSpec { routes: self.routes_for(&template), template, ..self.clone() };
+        let mut spec =
+            ServiceSpec { routes: self.routes_for(&template), template: template.into(), ..self.clone() };
         spec.adapt_order();
         if !spec.has_members() && spec.template.on_partition == crate::OnPartition::Continue {
             spec.node_loss.recover_after = None;
@@ -382,7 +383,7 @@ pub struct Service {
     pub key: ServiceKey,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
-    pub spec: ServiceSpec,
+    pub spec: Shared<ServiceSpec>,
     pub generation: Generation,
     /// The index of the Raft entry that last changed the service or one of its replicas. A reconcile plan is only valid
     /// for the version it was made from.

@@ -84,7 +84,7 @@ table::conversions! {
         image_volumes: value(v1::ImageVolumes),
         container_files: value(v1::ContainerFiles),
         networks: each(parsed),
-        template: required,
+        template: shared,
     }
 
     model::Repairs as v1::Repairs {

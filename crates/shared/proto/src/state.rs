@@ -29,7 +29,7 @@ table::conversions! {
         key: required,
         labels: same,
         annotations: same,
-        spec: required,
+        spec: shared,
         generation: newtype(Generation),
         version: newtype(Version),
         created_at as created_at_unix_ms: newtype(Timestamp),

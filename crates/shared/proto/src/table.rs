@@ -13,6 +13,7 @@
 //! | `value(W)` | an enum of [`enums`] | a value of the enum `W` |
 //! | `oneof` | an enum of [`oneofs`] | a oneof |
 //! | `required`, `optional`, `list` | `T`, `Option<T>`, `Vec<T>` | messages |
+//! | `shared` | `Shared<T>` | a message |
 //! | `unless_default` | `T` | a message, which is absent for the default of `T` |
 //! | `message` | `T` | a message in a oneof or a map |
 //! | `optional(form)`, `each(form)`, `map(form, form)` | an option, a list or set, a map | the same, of these forms |
@@ -195,6 +196,7 @@ macro_rules! encode {
     ($value:ident, value($enumeration:ty)) => { i32::from(<$enumeration>::from(*$value)) };
     ($value:ident, oneof) => { $crate::table::Oneof::to_wire($value) };
     ($value:ident, required) => { Some($value.into()) };
+    ($value:ident, shared) => { Some((&**$value).into()) };
     ($value:ident, optional) => { $value.as_ref().map(Into::into) };
     ($value:ident, list) => { $value.iter().map(Into::into).collect() };
     ($value:ident, unless_default) => { $crate::field::unless_default($value) };
@@ -229,6 +231,7 @@ macro_rules! decode {
     ($wire:ident, $name:expr, value($enumeration:ty)) => { $crate::field::value::<$enumeration, _>($wire, $name)? };
     ($wire:ident, $name:expr, oneof) => { $crate::table::Oneof::from_wire($wire, $name)? };
     ($wire:ident, $name:expr, required) => { $crate::field::required($wire, $name)? };
+    ($wire:ident, $name:expr, shared) => { model::Shared::new($crate::field::required($wire, $name)?) };
     ($wire:ident, $name:expr, optional) => { $crate::field::optional($wire, $name)? };
     ($wire:ident, $name:expr, list) => { $crate::field::list($wire, $name)? };
     ($wire:ident, $name:expr, unless_default) => { $crate::field::optional($wire, $name)?.unwrap_or_default() };

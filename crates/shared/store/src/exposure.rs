@@ -157,7 +157,7 @@ impl State {
             ..one.route
         };
         let routes = self.routes_in_force(service).into_iter().map(route).collect();
-        ServiceSpec { routes, ..service.spec.clone() }.preview_routes().collect()
+        ServiceSpec { routes, ..service.spec.to_inner() }.preview_routes().collect()
     }
 
     /// Returns the routes without which requests would pass a guard, or find no route to the revision.

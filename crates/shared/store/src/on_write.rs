@@ -15,7 +15,7 @@ impl State {
         if spec.template.on_write_volumes().next().is_none() {
             return spec;
         }
-        spec.with_template(spec.template.clone().with_written(|name| self.has_volume(namespace, name)))
+        spec.with_template(spec.template.to_inner().with_written(|name| self.has_volume(namespace, name)))
     }
 
     fn has_volume(&self, namespace: &Name, name: &Name) -> bool {
@@ -33,8 +33,12 @@ impl State {
                 self.add_revision(&service.key, Revision { template, ..revision });
             }
             if mounts(&service.spec.template) {
-                let spec = self.with_written(namespace, service.spec.clone());
-                self.put_service(Service { spec, version: self.version, ..Service::clone(&service) });
+                let spec = self.with_written(namespace, service.spec.to_inner());
+                self.put_service(Service {
+                    spec: spec.into(),
+                    version: self.version,
+                    ..Service::clone(&service)
+                });
             }
         }
     }

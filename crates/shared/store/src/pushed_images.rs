@@ -105,7 +105,7 @@ const SUPERSEDING_DEPLOYS: usize = 3;
 /// their names, and they are neither the newest of their repository nor likely to be deployed soon.
 pub fn dispensable_images(state: &State, node: &NodeReport, at_most: Timestamp) -> Vec<Arc<PushedImage>> {
     let Some(now) = state.decided_at().map(|at| at.min(at_most)) else { return Vec::new() };
-    let templates = state.services().map(|service| (&service.key, &service.spec.template));
+    let templates = state.services().map(|service| (&service.key, &*service.spec.template));
     let templates = templates.chain(state.all_revisions().map(|(key, revision)| (key, &*revision.template)));
     let names = templates.flat_map(|(key, template)| template.images().map(move |it| (key, &it.reference)));
     let named =

@@ -183,7 +183,7 @@ impl State {
         let numbers: BTreeSet<_> =
             running.chain([service.revision]).chain(service.rollout.previous_in_use()).collect();
         let revisions = numbers.into_iter().filter_map(|number| self.revision(&service.key, number));
-        revisions.map(|revision| &*revision.template).chain([&service.spec.template])
+        revisions.map(|revision| &*revision.template).chain([&*service.spec.template])
     }
 
     /// Returns a volume that a template does not share although another service uses it, with that service. A service

@@ -16,7 +16,7 @@ impl World {
             self.check_manifest("stored specs are valid manifests", service, &service.spec);
         }
         // A rollback keeps the spec, and runs its settings with an earlier template.
-        if let Some(earlier) = state.target_template(service).filter(|it| **it != service.spec.template) {
+        if let Some(earlier) = state.target_template(service).filter(|it| **it != *service.spec.template) {
             let running = service.spec.with_template(earlier.clone());
             self.check_manifest("rollbacks run valid manifests", service, &running);
         }

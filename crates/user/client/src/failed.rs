@@ -55,7 +55,8 @@ impl<'a> Failed<'a> {
 
 /// Returns the differences between the templates of two revisions of a service. They contain no values of secrets.
 pub fn changes_between(service: &Service, old: &Revision, new: &Revision) -> Vec<Change> {
-    let spec = |of: &Revision| ServiceSpec { template: (*of.template).clone(), ..service.spec.clone() };
+    let spec =
+        |of: &Revision| ServiceSpec { template: (*of.template).clone().into(), ..service.spec.to_inner() };
     let (old, new) = (spec(old), spec(new));
     let declared = |spec| Declared { spec, ..Declared::from(service) };
     manifest::diff(Some(declared(&old)), declared(&new))

@@ -177,11 +177,11 @@ impl ServiceView {
             found.revisions.into_iter().map(Revision::try_from).collect::<Result<_, _>>()?;
         let mut rolled_back = None;
         if let Some(runs) = revisions.iter().find(|revision| revision.number == service.revision) {
-            if *runs.template != service.spec.template {
-                let declared = revisions.iter().find(|revision| *revision.template == service.spec.template);
+            if *runs.template != *service.spec.template {
+                let declared = revisions.iter().find(|revision| *revision.template == *service.spec.template);
                 rolled_back = declared.map(|revision| revision.number);
             }
-            service.spec = service.spec.with_template((*runs.template).clone());
+            service.spec = service.spec.with_template((*runs.template).clone()).into();
         }
         let all: Vec<_> = found
             .replicas

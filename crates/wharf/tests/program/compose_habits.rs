@@ -126,7 +126,7 @@ fn naming_a_service_activates_its_profile() {
 #[test]
 fn a_sidecar_is_found_by_its_name_and_can_become_a_service() {
     let joined = format!("{WEB}  side: {{image: 'app:1', volumes: [/own], network_mode: 'service:web'}}");
-    let running = vec![changed(service("shop", completed()), |it| it.spec = translated(&joined))];
+    let running = vec![changed(service("shop", completed()), |it| it.spec = translated(&joined).into())];
     let together = project(running.clone(), &joined);
     together.check("ps side", 1, "it is a container of shop/web");
     together.check("compose ps side", 0, "STATUS");
@@ -145,7 +145,7 @@ fn a_sidecar_is_found_by_its_name_and_can_become_a_service() {
 fn steps_are_named_as_the_reason_why_a_volume_of_the_image_would_be_lost() {
     let spec = translated("services: {web: {image: 'app:1', volumes: [/data]}}");
     let file = "services: {web: {image: 'app:1', x-wharf: {update: {steps: [{traffic: 10%, pause: 1m}]}}}}";
-    let project = project(vec![changed(service("shop", completed()), |it| it.spec = spec)], file);
+    let project = project(vec![changed(service("shop", completed()), |it| it.spec = spec.into())], file);
     project.check("apply -f .", 1, "is now `discard`, which is the default with x-wharf's steps");
     project.fake.stop();
 }

@@ -24,7 +24,13 @@ fn manifest(image: &str) -> String {
 }
 
 fn template(image: &str) -> ReplicaTemplate {
-    manifest::parse("web.yaml", &manifest(image)).expect("a manifest").into_services().remove(0).spec.template
+    manifest::parse("web.yaml", &manifest(image))
+        .expect("a manifest")
+        .into_services()
+        .remove(0)
+        .spec
+        .template
+        .to_inner()
 }
 
 /// A service that runs `app:1` after `app:2` has failed. `available` of its two replicas are available.
@@ -33,7 +39,7 @@ fn rolled_back(available: u32) -> v1::ServiceStatus {
     let phase = RolloutPhase::RolledBack { back_to, reason: REASON.to_owned(), at: Timestamp(95_000) };
     let status = service("default", phase);
     let mut found = Service::try_from(status.service.clone().expect("a service")).expect("it is valid");
-    (found.revision, found.spec.template) = (back_to, template("app:2"));
+    (found.revision, found.spec.template) = (back_to, template("app:2").into());
     let revision = |number: u8, status| {
         v1::Revision::from(&Revision {
             exposure: None,

@@ -482,7 +482,7 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
         key: ServiceKey { namespace: name(namespace), name: name("web") },
         labels: manifest.labels,
         annotations: manifest.annotations,
-        spec: manifest.spec,
+        spec: manifest.spec.into(),
         generation: Generation(2),
         version: Version(9),
         created_at: Timestamp(10_000),

@@ -29,11 +29,11 @@ pub(super) fn check((before, after): (&State, &State), key: &ServiceKey) -> Resu
 
 /// Returns the contradictions of the spec, and after a rollback also those with the template that runs.
 fn contradictions(state: &State, service: &Service) -> Vec<(String, String)> {
-    let running = state.target_template(service).filter(|template| **template != service.spec.template);
+    let running = state.target_template(service).filter(|template| **template != *service.spec.template);
     let running = running.map(|template| service.spec.with_template(template.clone()));
     running
         .iter()
-        .chain([&service.spec])
+        .chain([&*service.spec])
         .flat_map(|spec| manifest::contradictions(&service.key.name, spec))
         .collect()
 }

@@ -90,7 +90,7 @@ impl<'a> Workload<'a> {
     /// Returns the published ports of the template with the most. So a rollout can change a port at the limit.
     pub(super) fn ports(&self) -> u64 {
         // After a rollback, the spec keeps its ports.
-        let templates = self.templates.iter().copied().chain([&self.service.spec.template]);
+        let templates = self.templates.iter().copied().chain([&*self.service.spec.template]);
         let held = templates.filter(|_| self.service.deleting_since.is_none());
         held.map(|template| distinct_published(&template.ports)).max().unwrap_or_default()
     }

@@ -26,7 +26,7 @@ pub(crate) fn add_image_volumes(
     if spec.image_volumes == ImageVolumes::Discard {
         return Vec::new();
     }
-    let (mut template, mut unknown) = (spec.template.clone(), Vec::new());
+    let (mut template, mut unknown) = (spec.template.to_inner(), Vec::new());
     for container in template.sidecars.iter_mut().chain([&mut template.main]) {
         let Some(declared) = container.image.digest.as_ref().and_then(|it| facts.images.get(it)) else {
             unknown.push(container.image.clone());
@@ -42,7 +42,7 @@ pub(crate) fn add_image_volumes(
         let is_kept = |mount: &Mount| spec.replicas <= 1 || !is_expendable(mount.target());
         container.mounts.extend(container.image_volumes(service, &declared).into_iter().filter(is_kept));
     }
-    if template != spec.template {
+    if template != *spec.template {
         *spec = spec.with_template(template);
     }
     unknown

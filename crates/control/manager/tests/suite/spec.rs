@@ -149,7 +149,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
     }
     if ["volume", "partition"].contains(&name) {
         // As in a manifest, these make stop-first the default.
-        declaration.spec.update = declaration.spec.with_template(declaration.spec.template.clone()).update;
+        declaration.spec.update = declaration.spec.with_template(declaration.spec.template.to_inner()).update;
     }
     Some(())
 }

@@ -35,7 +35,7 @@ impl User {
         let mut all = all.into_iter().map(|found| Service::try_from(found.service.unwrap()).unwrap());
         let service = all.find(|service| service.key.name.as_str() == name).unwrap();
         manifest::check(&service).unwrap();
-        Ok(service.spec)
+        Ok(service.spec.to_inner())
     }
 }
 

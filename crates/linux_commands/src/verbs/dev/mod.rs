@@ -110,7 +110,7 @@ async fn bring_up(
     addresses(&services, hosts.map(|hosts| hosts.first().address)).into_iter().for_each(say);
     if hosts.is_none() {
         warn_of(&ports::local_conflicts(
-            services.iter().map(|found| (&found.service.key, &found.service.spec)),
+            services.iter().map(|found| (&found.service.key, &*found.service.spec)),
         ));
     }
     say(hint(global, args, &input.namespace).dimmed());

@@ -178,7 +178,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                     Default::default()
                 },
                 routes: Vec::new(),
-                template: template.clone(),
+                template: template.clone().into(),
                 aliases: ["my_db", "db.internal"].map(str::to_owned)[..replicas as usize % 3].to_vec(),
                 image_volumes: Default::default(),
                 networks: depends_on.iter().take(2).cloned().collect(),

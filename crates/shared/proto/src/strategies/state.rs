@@ -53,7 +53,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 key,
                 labels,
                 annotations,
-                spec,
+                spec: spec.into(),
                 generation: Generation(counters.0),
                 version: Version(counters.1),
                 created_at,

@@ -286,7 +286,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         key: ServiceKey { name: name(service), ..key() },
         labels: map(&[("app", service)]),
         annotations: BTreeMap::new(),
-        spec: ServiceSpec { template: plain_template(), ..spec() },
+        spec: ServiceSpec { template: plain_template().into(), ..spec() }.into(),
         generation: Generation(3),
         version: Version(41),
         created_at: AT,

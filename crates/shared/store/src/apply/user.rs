@@ -90,7 +90,7 @@ impl State {
         let key = apply.service.clone();
         self.record_deployed_images(&key, &apply.spec, &apply.annotations, apply.at);
         let generation = service.generation.next();
-        let template = Arc::new(apply.spec.template.clone());
+        let template = apply.spec.template.to_arc();
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         let last_release = release(&service, &apply, revision).or_else(|| service.last_release.clone());
         let replaced_exposure = self.replaced_exposure(&service, &apply);
@@ -120,7 +120,7 @@ impl State {
         {
             next.rollout.awaited_run = Some(AwaitedRun::Due);
         }
-        next.spec = apply.spec;
+        next.spec = apply.spec.into();
         next.advance_generation(revision);
         next.resumes |= resumes;
         let mut changes = self.stop_unreleased(&service, revision, apply.at);
@@ -148,10 +148,10 @@ impl State {
             self.add_revision(key, revision);
         }
         let template = service.spec.template.with_platforms_of(newer)?;
-        let spec = ServiceSpec { template, ..service.spec.clone() };
+        let spec = ServiceSpec { template: template.into(), ..service.spec.to_inner() };
         let change = "the platforms of its images were looked up".to_owned();
         self.record_service_event(apply.at, key, EventKind::Applied { change, slot: None });
-        self.put_service(Service { spec, version: self.version, ..service.clone() });
+        self.put_service(Service { spec: spec.into(), version: self.version, ..service.clone() });
         self.services.get(key).cloned()
     }
 
@@ -188,7 +188,7 @@ impl State {
     fn create_service(&mut self, apply: Apply) -> (Outcome, Changes) {
         let key = apply.service;
         let generation = Generation(1);
-        let template = Arc::new(apply.spec.template.clone());
+        let template = apply.spec.template.to_arc();
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         self.record_deploy(&key, revision, apply.author, apply.at);
         self.record_service_event(
@@ -206,7 +206,7 @@ impl State {
             key: key.clone(),
             labels: apply.labels,
             annotations: apply.annotations,
-            spec: apply.spec,
+            spec: apply.spec.into(),
             generation,
             version: self.version,
             created_at: apply.at,
@@ -285,14 +285,11 @@ impl State {
             return Err(Rejected::NoRevision { service: key, revision: to });
         };
         let mut next = Service::clone(&service);
-        next.spec = service.spec.with_template((*revision.template).clone());
+        let mut spec = service.spec.with_template((*revision.template).clone());
         if self.level < FeatureLevel::ADAPTED_UNDO {
-            next.spec = ServiceSpec {
-                routes: next.spec.routes,
-                template: next.spec.template,
-                ..service.spec.clone()
-            };
+            spec = ServiceSpec { routes: spec.routes, template: spec.template, ..service.spec.to_inner() };
         }
+        next.spec = spec.into();
         self.check_ports(&key, &next.spec)?;
         self.check_volumes(&key, &next.spec)?;
         if service.revision == to && service.spec.template == next.spec.template {
@@ -303,7 +300,7 @@ impl State {
         next.resumes = service.instruction.halts();
         self.forget_outdated(&key);
         // Older servers adapt the routes too, and all servers must store the same text.
-        let adapted = ServiceSpec { routes: next.spec.routes.clone(), ..service.spec.clone() }
+        let adapted = ServiceSpec { routes: next.spec.routes.clone(), ..service.spec.to_inner() }
             .changed_settings(&next.spec);
         let change =
             adapted.fold(format!("undone to revision {to}"), |text, name| format!("{text}, {name} changed"));
@@ -480,7 +477,7 @@ impl State {
 fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<Release> {
     let has_failed = old.revision != to || matches!(old.rollout.phase, RolloutPhase::Paused { .. });
     let is_retry =
-        has_failed && old.spec == apply.spec && old.last_release.as_ref().is_some_and(|it| it.to == to);
+        has_failed && *old.spec == apply.spec && old.last_release.as_ref().is_some_and(|it| it.to == to);
     let number = apply.release.filter(|_| !is_retry)?;
     let Service { labels, annotations, spec, .. } = old;
     let has_other_settings = (labels, annotations, spec.replicas)
@@ -490,7 +487,7 @@ fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<Release> 
         Arc::new(ReplacedSettings {
             labels: labels.clone(),
             annotations: annotations.clone(),
-            spec: spec.clone(),
+            spec: spec.to_inner(),
         })
     });
     // A canary that this apply supersedes was never released.

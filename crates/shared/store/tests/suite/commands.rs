@@ -58,7 +58,7 @@ fn apply_stores_a_new_image_policy_from_its_feature_level_on() {
     state.say(Command::Raise { to: FeatureLevel::IMAGE_POLICY_CHANGES }).unwrap();
     let changed = Outcome::Changed { revision: revision(1), rollout: false };
     assert_eq!(outcome(state.apply_spec("web", kept.clone())), changed);
-    assert_eq!(service(&state, "web").spec, kept);
+    assert_eq!(service(&state, "web").spec, kept.into());
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn undo_restores_the_template_of_a_revision() {
     state.apply_spec("web", spec(2, 3, &[])).unwrap();
     let changed = Outcome::Changed { revision: revision(1), rollout: true };
     assert_eq!(outcome(state.undo("web", 1)), changed);
-    assert_eq!(service(&state, "web").spec, spec(1, 3, &[]), "the scale is not undone");
+    assert_eq!(service(&state, "web").spec, spec(1, 3, &[]).into(), "the scale is not undone");
     assert_eq!(outcome(state.undo("web", 1)), Outcome::Unchanged { revision: revision(1) });
     let unknown = Rejected::NoRevision { service: key("web"), revision: revision(9) };
     assert_eq!(state.undo("web", 9), Err(unknown));

@@ -8,9 +8,7 @@ use super::{check, fixtures};
 
 fn view(spec: &str) -> ServiceView {
     let mut view = fixtures::view(fixtures::service(&fixtures::manifest(spec)));
-    view.revisions
-        .iter_mut()
-        .for_each(|revision| revision.template = view.service.spec.template.clone().into());
+    view.revisions.iter_mut().for_each(|revision| revision.template = view.service.spec.template.to_arc());
     view
 }
 

@@ -202,7 +202,7 @@ fn plans_of_an_apply() {
     }
     // The manifest `changed` has failed as revision 2.
     let revision = |number, of: &ServiceDeclaration| v1::Revision {
-        template: Some((&of.spec.template).into()),
+        template: Some((&*of.spec.template).into()),
         ..v1::Revision::from(&fixtures::view(fixtures::service(of)).revisions[number])
     };
     let other = fixtures::manifest("  replicas: 5\n  env: {MODE: slow}\n");

@@ -51,7 +51,7 @@ impl Pruning {
             }
         }
         let mut specs: BTreeMap<_, _> =
-            known.services.iter().map(|(key, found)| (key, &found.spec)).collect();
+            known.services.iter().map(|(key, found)| (key, &*found.spec)).collect();
         specs.extend(declared.iter().filter_map(Declaration::as_service).map(|new| (&new.key, &new.spec)));
         let needs =
             specs.into_iter().flat_map(|(key, spec)| needs(key, spec).map(move |needed| (key, needed)));

@@ -61,7 +61,7 @@ fn store(known: &mut Inventory, declaration: Declaration) {
                 key: key.clone(),
                 labels,
                 annotations,
-                spec,
+                spec: spec.into(),
                 generation,
                 version,
                 created_at: at,

@@ -150,7 +150,7 @@ impl ServiceChange {
     pub fn changes_only_secrets(&self) -> bool {
         let Some(((old, runs), new)) = self.before().zip(self.resolved.as_ref()) else { return false };
         let is_same = without_secrets(runs) == without_secrets(&new.template);
-        old.rollout.stage.is_none() && *runs != new.template && is_same
+        old.rollout.stage.is_none() && *runs != *new.template && is_same
     }
 
     /// Returns the published ports that will refuse callers outside of the cluster, if the manifest changes them.

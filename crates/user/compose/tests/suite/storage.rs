@@ -181,6 +181,9 @@ fn written_project_files_make_updates_stop_first_unless_the_order_is_stated() {
             format!("services: {{a: {{image: a, restart: always, volumes: ['./conf:/c'], {settings}}}}}");
         let translation = translate(&files(), &text).unwrap();
         let spec = &translation.services().next().unwrap().spec;
-        assert_eq!(spec.with_template(spec.template.clone().with_written(|_| true)).update.order, expected);
+        assert_eq!(
+            spec.with_template(spec.template.to_inner().with_written(|_| true)).update.order,
+            expected
+        );
     }
 }

@@ -93,7 +93,7 @@ impl Control {
     /// the previous one.
     async fn await_written_files(&self, chosen: &Chosen, view: View) -> Result<View, Status> {
         let volumes = view.state.volumes().of_namespace(&chosen.key().namespace);
-        let template = view.state.service(chosen.key()).map(|service| &service.spec.template);
+        let template = view.state.service(chosen.key()).map(|service| &*service.spec.template);
         let written = Vec::from_iter(template.into_iter().flat_map(ReplicaTemplate::written_volumes));
         let created =
             volumes.filter(|volume| written.contains(&&volume.key.name)).map(|volume| volume.created_at);

@@ -209,7 +209,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
     let full = |service: &Option<Arc<Service>>| service.clone().filter(|_| answer == Answer::Full);
     let is_declared = |runs: &Arc<Revision>| {
         runs.exposure.is_none()
-            && applied.previous.as_ref().is_some_and(|known| known.spec.template == *runs.template)
+            && applied.previous.as_ref().is_some_and(|known| *known.spec.template == *runs.template)
     };
     let is_omitted = answer == Answer::Brief || applied.running.iter().all(is_declared);
     let running = if is_omitted { &[] } else { applied.running.as_slice() };
@@ -232,7 +232,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         revision: revision(applied),
         rollout,
         previous: full(&applied.previous).as_deref().map(v1::Service::from),
-        resolved: full(&applied.current).map(|service| v1::ServiceSpec::from(&service.spec)),
+        resolved: full(&applied.current).map(|service| v1::ServiceSpec::from(&*service.spec)),
         unfit: applied.unfit.iter().map(unfit).collect(),
         port_conflicts: Vec::new(),
         blocking_firewalls: Vec::new(),

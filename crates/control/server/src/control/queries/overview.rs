@@ -75,7 +75,7 @@ fn count(are_ready: impl Iterator<Item = bool>) -> v1::HostCount {
 fn summary(view: &View, service: &Service, now: Timestamp) -> v1::WorkloadSummary {
     let (counts, job) = (view.counts(&service.key, now), service.spec.mode.as_job());
     let revision = view.state.revision(&service.key, service.revision);
-    let template = revision.map_or(&service.spec.template, |revision| &revision.template);
+    let template = revision.map_or(&*service.spec.template, |revision| &revision.template);
     let mut hosts: Vec<String> = service.spec.routes.iter().map(|route| route.host.to_string()).collect();
     hosts.sort();
     hosts.dedup();

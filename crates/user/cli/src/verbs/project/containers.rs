@@ -51,7 +51,7 @@ pub fn of(service: &ServiceView) -> Vec<Container<'_>> {
 
 fn of_replica<'a>(service: &'a ServiceView, replica: &'a ReplicaView) -> impl Iterator<Item = Container<'a>> {
     let revision = service.revision(replica.replica.revision);
-    let template = revision.map_or(&service.service.spec.template, |revision| &revision.template);
+    let template = revision.map_or(&*service.service.spec.template, |revision| &revision.template);
     [&template.main].into_iter().chain(&template.sidecars).map(move |spec| {
         let seen = observed(replica, spec);
         let exit: Option<&Exit> = seen.and_then(|seen| seen.last_exit.as_ref());

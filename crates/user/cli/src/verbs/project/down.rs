@@ -91,7 +91,7 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
         existing.filter(|key| args.volumes && removal.volumes.contains(&key.name)),
     )?;
     let declare = |service: &Service| {
-        Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.clone()))
+        Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.to_inner()))
     };
     objects.objects.extend(removal.services.iter().filter_map(|key| deployed.service(key)).map(declare));
     let timeout = args.timeout.and_then(Timeout::of_wait).unwrap_or(DEFAULT_TIMEOUT);
@@ -169,7 +169,7 @@ impl Removal {
             );
             let templates = services
                 .iter()
-                .map(|service| &service.spec)
+                .map(|service| &*service.spec)
                 .chain(input.manifests.services().map(|service| &service.spec));
             let mounted = BTreeSet::from_iter(templates.flat_map(|spec| spec.template.volumes()));
             removal.volumes.retain(|name| mounted.contains(name));

@@ -37,7 +37,7 @@ pub(super) async fn check_exec(
     };
     let key = target.key(&project.global.namespace);
     let named = [Target::from(key.name.clone())];
-    let Some(mut input) = translate(project, [&running], &named) else { return Ok(()) };
+    let Some(mut input) = translate(project, [&*running], &named) else { return Ok(()) };
     if input.select(&named, Dependencies::Omitted).is_err() {
         return Ok(());
     }
@@ -64,7 +64,8 @@ pub(super) async fn check_exec(
 /// Warns about the changed files that these services, or all, lack. Only a new replica can get them.
 pub(super) async fn warn_of_changes(project: &mut Project, named: &[Target]) {
     let services = Vec::from_iter(project.select(named).into_iter().map(|found| found.service.clone()));
-    let Some(whole) = translate(project, services.iter().map(|service| &service.spec.template), named) else {
+    let Some(whole) = translate(project, services.iter().map(|service| &*service.spec.template), named)
+    else {
         return;
     };
     for Service { key, spec, .. } in &services {

@@ -222,7 +222,7 @@ fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Servic
         image_policy: spec.image_policy,
         allow_from: spec.allow_from.clone(),
         networks: spec.networks.clone(),
-        ..ServiceSpec::new(template)
+        ..ServiceSpec::new(template.into_inner())
     };
     let name = match &args.name {
         Some(chosen) => chosen.service.clone(),

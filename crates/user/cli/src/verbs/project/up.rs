@@ -292,7 +292,7 @@ impl Choice {
                     service.key.name
                 ));
             }
-            service.spec = ServiceSpec { replicas, ..before.spec.clone() };
+            service.spec = ServiceSpec { replicas, ..before.spec.to_inner() };
             // A declaration has only the names of images. The amendment keeps their digests.
             for image in service.spec.template.containers_mut().flat_map(|container| container.images_mut()) {
                 *image = ImageRef::named(image.reference.clone());

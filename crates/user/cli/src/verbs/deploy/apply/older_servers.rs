@@ -89,7 +89,7 @@ pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
         spec.check_timing.clear();
         spec.container_files = ContainerFiles::Discard;
         spec.create_immediately(|_| true);
-        spec.template = spec.template.clone().with_checkouts_of(None);
+        spec.template = spec.template.to_inner().with_checkouts_of(None).into();
         for container in spec.template.containers_mut() {
             let omitted = [
                 ("`post_start`", !take(&mut container.post_start).is_empty()),

@@ -119,7 +119,7 @@ fn keep_volumes(
         }
     }
     if !notes.is_empty() {
-        service.spec = service.spec.with_template(template);
+        service.spec = service.spec.with_template(template.into_inner());
     }
     notes
 }
