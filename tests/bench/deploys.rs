@@ -45,7 +45,7 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
     let megabytes = std::env::var("WHARF_BALLAST_MB").unwrap_or_else(|_| "0".to_owned());
     let builder = *local.descendants().first().expect("dockerd runs");
     sh(&format!(
-        "mkdir /srv/base; head -c {megabytes}M /dev/zero >/srv/base/ballast
+        "mkdir -p /run/user/0 /srv/base; head -c {megabytes}M /dev/zero >/srv/base/ballast
         printf 'FROM {BASE_IMAGE}\\nCOPY ballast /' >/srv/base/Dockerfile
         base() {{ docker import {base} {BASE_IMAGE}; docker build -q -t {BASE_IMAGE} /srv/base; }}
         base; wharf host add root@10.77.0.11; wharf image push -n shop {images}; wharf up -d

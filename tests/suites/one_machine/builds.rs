@@ -49,7 +49,8 @@ fn check(builder: &str, engine: &str) {
     assert_eq!(deploy("echo more >>large").trim(), "0 three 4");
     assert_eq!(deploy("echo after a large change >page").trim(), "1 after a large change 5");
     assert!(!sh("$BUILDER images").contains("127.0.0.1"));
-    sh("[ ! -e /run/docker.pid ] || kill $(cat /run/docker.pid)");
+    // Docker leaves its folder mounted.
+    sh("[ ! -e /run/docker.pid ] || { kill $(cat /run/docker.pid); umount --lazy /srv/docker; }");
     cluster.end();
 }
 
