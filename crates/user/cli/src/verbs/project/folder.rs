@@ -1,7 +1,7 @@
 //! The namespace of commands in the folder of a Compose project.
 //!
-//! A command gets the project's namespace if it names one of its objects, and none of the default namespace. Lists get
-//! it if the default namespace has nothing to list.
+//! A command gets the project's namespace if it names one of its objects, and none of the default namespace. Lists and
+//! `rebalance` get it if the default namespace is empty.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -76,7 +76,7 @@ fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
             _ => (vec![Kind::Services], Unnamed::List),
         },
         Verb::Top(top) => (vec![Kind::Services], list_if(!matches!(top.kind, args::TopKind::Nodes))),
-        Verb::Events(_) => (vec![Kind::Services], Unnamed::List),
+        Verb::Events(_) | Verb::Rebalance(_) => (vec![Kind::Services], Unnamed::List),
         Verb::Volume(verb) => (vec![Kind::Volumes], list_if(matches!(verb, args::Volume::Ls { .. }))),
         Verb::Backup(_) => (vec![Kind::Volumes], Unnamed::Default),
         Verb::Config(verb) => (vec![Kind::Configs], list_if(matches!(verb, args::ValueSet::Ls { .. }))),
@@ -92,7 +92,6 @@ fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
         | Verb::Set(_)
         | Verb::Wait(_)
         | Verb::Rollout(_)
-        | Verb::Rebalance(_)
         | Verb::Maintenance(_) => (vec![Kind::Services], Unnamed::Default),
         _ => return None,
     })
