@@ -116,7 +116,10 @@ fn of_other_revisions<'a>(draft: &Draft<'a>, baseline: RevisionNumber) -> Vec<Sl
 /// those of superseded revisions. The latter serve if the baseline has no replica that `serves`.
 fn stop_unused(draft: &mut Draft<'_>, serves: impl Fn(&SlotReplica<'_>) -> bool) {
     let to = draft.rollout.to;
-    let Some(progress) = draft.rollout.stage.filter(|progress| progress.baseline != to) else { return };
+    let Some(progress) = draft.rollout.stage.filter(|progress| progress.baseline_of(to) != Baseline::Mixed)
+    else {
+        return;
+    };
     let baseline_serves =
         draft.replicas().any(|one| one.revision == progress.baseline && one.is_kept() && serves(one));
     for replica in of_other_revisions(draft, progress.baseline) {

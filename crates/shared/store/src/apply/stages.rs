@@ -86,7 +86,7 @@ impl State {
             let baseline =
                 baseline.filter(|baseline| is_staged && self.may_fall_back(&old.key, to, *baseline))?;
             let first = StageProgress { position: StagePosition::FIRST, baseline, traffic: 0, since: None };
-            return (!self.is_same_release(next, baseline, to)).then_some(first);
+            return (!self.is_same_release(next, first.baseline_of(to))).then_some(first);
         };
         let has_switched = has_switched(&old);
         if to == previous.baseline && (!has_switched || old.stage().is_some()) {
@@ -103,12 +103,9 @@ impl State {
             self.set_revision_status(&old.key, old.revision, RevisionStatus::Stable);
         }
         let baseline = if has_switched { old.revision } else { previous.baseline };
-        let position = if is_staged && !self.is_same_release(next, baseline, to) {
-            StagePosition::FIRST
-        } else {
-            StagePosition::AfterStages
-        };
-        Some(StageProgress { position, baseline, traffic: 0, since: None })
+        let first = StageProgress { position: StagePosition::FIRST, baseline, traffic: 0, since: None };
+        let has_stages = is_staged && !self.is_same_release(next, first.baseline_of(to));
+        Some(if has_stages { first } else { StageProgress { position: StagePosition::AfterStages, ..first } })
     }
 
     /// Returns the baseline of a rollout that does not follow a stage. `None` if no revision serves that is worth
@@ -166,10 +163,10 @@ impl State {
     }
 
     /// Whether the new template is the [`release`] that serves, so that there is nothing to try out.
-    fn is_same_release(&self, next: &Service, baseline: RevisionNumber, to: RevisionNumber) -> bool {
-        let serving: BTreeSet<RevisionNumber> = match baseline == to {
-            true => self.running(&next.key).map(|replica| replica.revision).collect(),
-            false => BTreeSet::from([baseline]),
+    fn is_same_release(&self, next: &Service, baseline: Baseline) -> bool {
+        let serving: BTreeSet<RevisionNumber> = match baseline {
+            Baseline::Mixed => self.running(&next.key).map(|replica| replica.revision).collect(),
+            Baseline::Revision(revision) => BTreeSet::from([revision]),
         };
         let new = release(&next.spec.template);
         serving

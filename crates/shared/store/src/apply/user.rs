@@ -6,9 +6,9 @@ use std::{
 };
 
 use model::{
-    Author, AwaitedRun, Deploy, EventKind, FeatureLevel, Generation, Instruction, Mode, NodeId, Operation,
-    Release, ReplacedSettings, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus,
-    Rollout, RolloutPhase, Runs, Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
+    Author, AwaitedRun, Baseline, Deploy, EventKind, FeatureLevel, Generation, Instruction, Mode, NodeId,
+    Operation, Release, ReplacedSettings, ReplicaTemplate, Revision, RevisionHash, RevisionNumber,
+    RevisionStatus, Rollout, RolloutPhase, Runs, Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
 };
 
 use super::{
@@ -389,7 +389,7 @@ impl State {
         next.revision = to;
         let (awaited_run, stage) = (next.rollout.awaited_run, next.rollout.stage);
         // A superseded canary is not the revision that was in use.
-        let baseline = stage.filter(|stage| stage.traffic == 0 && stage.baseline != to);
+        let baseline = stage.filter(|stage| stage.traffic == 0 && stage.baseline_of(to) != Baseline::Mixed);
         let from = baseline.map(|stage| stage.baseline).or(from);
         next.rollout = Rollout { awaited_run, stage, ..new_rollout(next.generation, from, to, at) };
         next.version = self.version;
