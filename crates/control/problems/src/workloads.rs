@@ -74,6 +74,9 @@ fn is_lasting(service: &Service) -> bool {
 
 /// Lists services that wait for a failed dependency as affected by its problem, in place of a failure of their own.
 fn fold_dependents(view: &View, mut failed: BTreeMap<&ServiceKey, Problem>) -> Vec<Problem> {
+    if failed.is_empty() {
+        return Vec::new();
+    }
     let awaited = |key: &ServiceKey| {
         let dependencies = view.waiting_on(key).iter().filter_map(|waiting| {
             let WaitingOn::Dependency { service: name } = waiting else { return None };
