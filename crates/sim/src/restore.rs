@@ -74,6 +74,8 @@ impl World {
     /// Destroys all servers, and creates a new one from the backup, as `wharf cluster restore` does.
     pub(crate) fn restore_cluster(&mut self) {
         let Some(state) = self.backups.latest.take() else { return };
+        // The restore ends the time limits of failed transfers, so they are checked for the last time.
+        self.check_interruptions();
         let server = self.servers.len();
         self.cx.log(format_args!("user: restores version {} on server {server}", state.version()));
         for lost in 0..server {
