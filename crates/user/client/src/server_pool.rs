@@ -79,20 +79,18 @@ pub fn root_cause(error: &DialError) -> String {
         return explanation;
     }
     // The errors above the last one only repeat that connecting failed.
-    let mut last: &(dyn StdError + 'static) = error.source.as_ref();
-    while let Some(next) = last.source() {
-        last = next;
-    }
-    last.to_string()
+    causes(error).last().map(ToString::to_string).unwrap_or_default()
 }
 
 /// Whether a host was not reached, so that no answer of the user would help.
 fn is_unreachable(error: &DialError) -> bool {
+    let mut of_system = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+    of_system.any(|cause| cause.kind() == io::ErrorKind::HostUnreachable)
+}
+
+fn causes(error: &DialError) -> impl Iterator<Item = &(dyn StdError + 'static)> {
     let first: &(dyn StdError + 'static) = error.source.as_ref();
-    let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
-    causes.any(|cause| {
-        cause.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == io::ErrorKind::HostUnreachable)
-    })
+    std::iter::successors(Some(first), |&cause| cause.source())
 }
 
 impl ServerPool {
