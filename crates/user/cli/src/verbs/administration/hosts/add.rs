@@ -131,17 +131,7 @@ impl Situation {
         if found.as_ref().err().is_none_or(|failure| !failure.error().is_denied) {
             opener.open(&args.hosts).await;
         }
-        // Without its uninstalled servers, the cluster may have no quorum.
-        let mut uninstalled = Vec::new();
-        for host in opener.hosts.iter_mut().filter(|host| host.facts.is_uninstalled) {
-            let Some(server) = host.facts.server else { continue };
-            let is_meant = match &found {
-                Ok(Some(_)) => false,
-                Ok(None) => !is_known(host)?,
-                Err(_) => selected_id(global, args)? == Some(ClusterId(server.cluster)),
-            };
-            uninstalled.extend(is_meant.then_some(host));
-        }
+        let uninstalled = uninstalled_servers(&mut opener.hosts, &found, global, args)?;
         if !uninstalled.is_empty() {
             if !reinstall(uninstalled, args).await? {
                 return Ok(None);
@@ -291,6 +281,26 @@ impl Situation {
         }
         name_next_steps(cluster.expect("there is a host"), &parts).await
     }
+}
+
+/// Returns the hosts whose servers must return first, because the cluster may have no quorum without them.
+fn uninstalled_servers<'a>(
+    hosts: &'a mut [Remote],
+    cluster: &Result<Option<Cluster>, Failure>,
+    global: &Global,
+    args: &Add,
+) -> Result<Vec<&'a mut Remote>, Failure> {
+    let mut uninstalled = Vec::new();
+    for host in hosts.iter_mut().filter(|host| host.facts.is_uninstalled) {
+        let Some(server) = host.facts.server else { continue };
+        let is_needed = match cluster {
+            Ok(Some(_)) => false,
+            Ok(None) => !is_known(host)?,
+            Err(_) => selected_id(global, args)? == Some(ClusterId(server.cluster)),
+        };
+        uninstalled.extend(is_needed.then_some(host));
+    }
+    Ok(uninstalled)
 }
 
 /// Returns the cluster of the context that the command extends, without asking a server.
