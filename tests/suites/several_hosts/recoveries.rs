@@ -97,7 +97,11 @@ fn down_with_volumes_can_be_taken_back_with_and_without_backups() {
     project.ok("wharf backup restore data $(wharf backup restore data 2>&1 | grep -o -- '--at [0-9a-f]*' | tail -n 1)");
     project.wait_for(READ, "v1 first");
 
-    project.ok("wharf backup now; wharf backup restore data");
+    project.says(
+        "wharf backup now; wharf backup restore data; wharf exec db -- cat /listens",
+        0,
+        &["shop/db runs"],
+    );
     project.ok("wharf down -v; wharf volume rm data");
     project.says("grep -r first /var/lib/wharf/agent/volumes", 1, &[]);
     hosts.end();

@@ -35,6 +35,11 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
         choice: options.at.at,
         dry_run: options.dry_run || !options.yes,
     };
+    // Before the request, which may stop services.
+    let served = match scope {
+        Scope::Volumes(_) if !options.dry_run => serving(client).await?,
+        Scope::Volumes(_) | Scope::Host(_) | Scope::Cluster(_) => BTreeSet::new(),
+    };
     let mut plan = client.restore_backups(request.clone()).await?.into_inner();
     print(&text(&plan))?;
     if options.dry_run {
@@ -51,8 +56,14 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
         .iter()
         .filter(|item| item.backup.is_some() && item.subject.parse() != Ok(BackupSubject::State));
     wait::for_restores(client, restored.map(|item| item.subject.clone()).collect()).await?;
+    let subjects: Vec<BackupSubject> =
+        plan.items.iter().filter_map(|item| item.subject.parse().ok()).collect();
     match scope {
-        Scope::Volumes(_) => Ok(Code::Done),
+        // A service that was broken before may need more than its data.
+        Scope::Volumes(_) => {
+            let was_stopped = |service: &Service| subjects.iter().any(|subject| mounts(service, subject));
+            wait_for_services(client, |service| served.contains(&service.key) && was_stopped(service)).await
+        }
         Scope::Cluster(cluster) if cluster.is_drill || cluster.is_copy => {
             match wait_for_services(client, |service| !plan.idle_services.contains(&service.key.to_string()))
                 .await?
@@ -75,11 +86,26 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
             Ok(code)
         }
         Scope::Host(_) => {
-            let subjects: Vec<BackupSubject> =
-                plan.items.iter().filter_map(|item| item.subject.parse().ok()).collect();
-            wait_for_services(client, |service| subjects.iter().any(|it| affects(it, service))).await
+            wait_for_services(client, |service| subjects.iter().any(|subject| affects(subject, service)))
+                .await
         }
     }
+}
+
+/// Returns the services that have all their replicas.
+async fn serving(client: &mut Client) -> Result<BTreeSet<ServiceKey>, Failure> {
+    let services = query::status(client, StatusQuery::all()).await?.services;
+    Ok(services
+        .into_iter()
+        .filter(|found| found.ready >= found.wanted)
+        .map(|found| found.service.key)
+        .collect())
+}
+
+fn mounts(service: &Service, restored: &BackupSubject) -> bool {
+    restored.volume().is_some_and(|volume| {
+        volume.namespace == service.key.namespace && service.spec.template.mounts_volume(&volume.name)
+    })
 }
 
 /// Whether a service may have waited for a restore. All services of a namespace can depend on its volumes.
