@@ -10,30 +10,30 @@ use model::{
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Templates(
-    BTreeMap<String, ReplicaTemplate>,
-    BTreeMap<String, AttemptRules>,
-    Vec<String>,
-    Vec<String>,
+pub(super) struct Templates {
+    by_name: BTreeMap<String, ReplicaTemplate>,
+    attempts: BTreeMap<String, AttemptRules>,
+    stop_first: Vec<String>,
+    keep_files: Vec<String>,
     /// The timing of the main container, and whether it initializes.
-    BTreeMap<String, (CheckTiming, bool)>,
-    /// The heir of a stopped replica.
-    BTreeMap<String, (Name, CopyId)>,
-);
+    timings: BTreeMap<String, (CheckTiming, bool)>,
+    /// The volume that takes the files of a stopped replica.
+    next_volumes: BTreeMap<String, (Name, CopyId)>,
+}
 
 impl Templates {
     pub(super) fn define(&mut self, command: &str, words: &[&str]) {
         match (command, words) {
             ("template", [name, options @ .., "stop-first"]) => {
-                self.0.insert(name.to_string(), template(options));
-                self.2.push(name.to_string());
+                self.by_name.insert(name.to_string(), template(options));
+                self.stop_first.push(name.to_string());
             }
             ("template", [name, options @ ..]) => {
-                self.0.insert(name.to_string(), template(options));
+                self.by_name.insert(name.to_string(), template(options));
             }
-            ("keeps-files", [name]) => self.3.push(name.to_string()),
-            ("heir", [template, volume, copy]) => {
-                self.5.insert(template.to_string(), (name(volume), CopyId(copy.parse().unwrap())));
+            ("keeps-files", [name]) => self.keep_files.push(name.to_string()),
+            ("next-volume", [template, volume, copy]) => {
+                self.next_volumes.insert(template.to_string(), (name(volume), CopyId(copy.parse().unwrap())));
             }
             ("timing", [name, options @ ..]) => {
                 let span = |key| {
@@ -44,7 +44,7 @@ impl Templates {
                     interval: span("interval="),
                     ..CheckTiming::default()
                 };
-                self.4.insert(name.to_string(), (timing, options.contains(&"initializes")));
+                self.timings.insert(name.to_string(), (timing, options.contains(&"initializes")));
             }
             ("attempts", [name, options @ ..]) => {
                 let timeout = options.iter().find_map(|option| option.strip_prefix("timeout="));
@@ -53,10 +53,10 @@ impl Templates {
                     is_attached: options.contains(&"attached"),
                     may_have_started: options.contains(&"may-have-started"),
                 };
-                self.1.insert(name.to_string(), rules);
+                self.attempts.insert(name.to_string(), rules);
             }
             ("container", [template, role, name, options @ ..]) => {
-                let template = self.0.get_mut(*template).expect("defined before");
+                let template = self.by_name.get_mut(*template).expect("defined before");
                 let container = container(name, options);
                 match *role {
                     "init" => template.init.push(container),
@@ -72,33 +72,33 @@ impl Templates {
     /// Each replica has its own copies of the volumes. Those with the same tens digit share one. The template
     /// `db.old` belongs to the service `db`.
     pub(super) fn assignment(&self, template: &str, number: u64, slot: u64, desired: Desired) -> Assignment {
-        let mounted = self.0[template].main.mounts.iter().filter_map(|mount| match mount {
+        let mounted = self.by_name[template].main.mounts.iter().filter_map(|mount| match mount {
             Mount::Volume { name, shared: true, .. } => Some((name.clone(), CopyId(number / 10))),
             Mount::Volume { name, .. } => Some((name.clone(), CopyId(number))),
             _ => None,
         });
-        let heir = self.5.get(template).filter(|_| desired == Desired::Stopped).cloned();
+        let next_volume = self.next_volumes.get(template).filter(|_| desired == Desired::Stopped).cloned();
         Assignment {
             replica: ReplicaId(number),
             service: ServiceKey { namespace: name("default"), name: name(template.trim_end_matches(".old")) },
             slot: Slot::new(slot as u32).unwrap(),
             revision: RevisionNumber(1),
             desired,
-            template: Arc::new(self.0[template].clone()),
-            volumes: mounted.chain(heir).collect(),
-            attempt: self.1.get(template).copied(),
-            is_stop_first: self.2.iter().any(|name| name == template),
+            template: Arc::new(self.by_name[template].clone()),
+            volumes: mounted.chain(next_volume).collect(),
+            attempt: self.attempts.get(template).copied(),
+            is_stop_first: self.stop_first.iter().any(|name| name == template),
             restriction: None,
             skips_scripts: false,
-            keeps_files: self.3.iter().any(|name| name == template),
+            keeps_files: self.keep_files.iter().any(|name| name == template),
             instruction: Default::default(),
             check_timing: self
-                .4
+                .timings
                 .get(template)
                 .map(|(timing, _)| (name("main"), *timing))
                 .into_iter()
                 .collect(),
-            initializes: self.4.get(template).is_some_and(|(_, initializes)| *initializes),
+            initializes: self.timings.get(template).is_some_and(|(_, initializes)| *initializes),
         }
     }
 }

@@ -55,8 +55,8 @@ impl Dialogue {
             // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
             // timing NAME [initializes] [period=MILLISECONDS] [interval=MILLISECONDS]
             // keeps-files NAME
-            // heir NAME VOLUME COPY: comes with the stop of its replicas.
-            "template" | "container" | "attempts" | "keeps-files" | "heir" | "timing" => {
+            // next-volume NAME VOLUME COPY: comes with the stop of its replicas.
+            "template" | "container" | "attempts" | "keeps-files" | "next-volume" | "timing" => {
                 self.templates.define(command, rest);
                 vec![]
             }
