@@ -141,6 +141,7 @@ fn the_page_takes_a_project_with_its_data_to_three_hosts() {
     assert!(refused.code == 1 && refused.stderr.contains("--replace"), "{refused:#?}");
 
     fs::write(team.project.join("index.html"), "the new shop").expect("a file");
+    // The override file adds the page's lines to the project.
     let spread = team.follow("Three hosts", "compose.override.yaml");
     assert!(spread.contains("the new shop"), "{spread}");
     let nodes = team.run("wharf ps web -o jsonpath='{[*].node}'");
