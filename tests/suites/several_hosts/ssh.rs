@@ -2,7 +2,8 @@
 
 use tests::{Hosts, laptop::Laptop};
 
-const CONFIG: &str = "Host hidden\nHostName 10.77.0.13\nUser ubuntu\nProxyJump root@10.77.0.11";
+const CONFIG: &str = "Host hidden\nHostName 10.77.0.13\nUser ubuntu\nProxyJump root@10.77.0.11
+    Host barred\nHostName 10.77.0.13\nProxyJump stranger@10.77.0.11";
 
 fn rent(count: u8) -> (Hosts, Laptop) {
     let (hosts, laptop) = (Hosts::unjoined(count), Laptop::new(CONFIG));
@@ -31,6 +32,7 @@ fn two_commands_put_a_site_on_three_hosts_and_one_removes_a_host() {
         "mkdir cut; cd cut; echo 1 >wharf-linux-amd64; sha256sum wharf-* >SHA256SUMS; : >wharf-linux-amd64",
     );
     laptop.says("wharf host add hidden --from cut", 1, &["does not have the checksum"]);
+    laptop.says("setsid -w wharf host add barred", 1, &["stranger@10.77.0.11: Permission denied"]);
     laptop.says(add, 0, &["host-3 is ready", "DNS records", "wharf backup setup"]);
     laptop.deploy_site("10.77.0.13:443");
     laptop.says(

@@ -5,6 +5,7 @@
 //! host, and `ServerAliveInterval` the wait for a login link or a second factor.
 
 use std::{
+    fs,
     io::{IsTerminal as _, stderr},
     path::PathBuf,
     process::Stdio,
@@ -13,6 +14,9 @@ use std::{
 use tokio::process::Command;
 
 use super::{SCHEME, shared};
+
+/// The extension of the file beside the shared socket that gets the messages of a proxy.
+const PROXY_LOG: &str = "log";
 
 /// Whether `ssh` may ask the user. Only one process at a time can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,9 +81,13 @@ impl Destination {
                 "-oControlPersist=10m",
                 &format!("-oControlPath={}", socket.display()),
             ]);
-            // With `ControlPersist`, ssh discards the messages of a proxy, which can have a login link.
-            let proxy = self.proxy_command().filter(|_| login == Login::Attended && stderr().is_terminal());
-            command.args(proxy.map(|proxy| format!("-oProxyCommand={proxy} 2>/dev/tty")));
+            // With `ControlPersist`, ssh discards the messages of a proxy, which can have a login link or a refusal.
+            // A pipe would stay open as long as the connection.
+            let is_shown = login == Login::Attended && stderr().is_terminal();
+            let messages = if is_shown { "/dev/tty".into() } else { socket.with_extension(PROXY_LOG) };
+            command.args(
+                self.proxy_command().map(|proxy| format!("-oProxyCommand={proxy} 2>{}", messages.display())),
+            );
         }
         if login == Login::Unattended {
             // The process for a jump host inherits the variables, but not the option.
@@ -87,6 +95,14 @@ impl Destination {
         }
         command.args(operands(&self.name));
         command
+    }
+
+    /// Returns the messages of the last proxy that had no terminal, and deletes them.
+    pub(super) fn take_proxy_messages(&self) -> Option<Vec<u8>> {
+        let file = self.own_socket()?.with_extension(PROXY_LOG);
+        let messages = fs::read(&file).ok();
+        let _ = fs::remove_file(file);
+        messages
     }
 
     fn limits(&self) -> Vec<&'static str> {

@@ -14,6 +14,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::Destination;
+
 /// The silence after which a message of `ssh` is taken for a request to the user, and not for the text of an error.
 const SHOW_AFTER: Duration = Duration::from_millis(500);
 
@@ -52,10 +54,12 @@ impl Ssh {
     }
 
     /// Returns the messages that were not shown, after a failure.
-    pub async fn errors(&mut self) -> String {
+    pub async fn errors(&mut self, host: &Destination) -> String {
         // The shared connection can keep the pipe open.
         let _ = timeout(Duration::from_secs(1), self.read_errors()).await;
-        as_text(&self.said)
+        let mut said = host.take_proxy_messages().unwrap_or_default();
+        said.extend(&self.said);
+        as_text(&said)
     }
 }
 

@@ -132,7 +132,7 @@ impl Tunnel<'_> {
                 Ok(stream)
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error),
-            Err(error) => Err(match ssh.errors().await {
+            Err(error) => Err(match ssh.errors(self.destination).await {
                 said if said.is_empty() => error,
                 // `ssh` has the same exit code for all failures.
                 said if said.starts_with("ssh: connect to host") => {

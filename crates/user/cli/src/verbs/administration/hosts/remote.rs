@@ -283,7 +283,7 @@ impl Remote {
             Some(SSH_FAILED) | None => self.connection_failure(),
             Some(_) => Failure::new(format!("a step on {} has failed", self.destination)),
         };
-        let said = ssh.errors().await;
+        let said = ssh.errors(&host).await;
         Err(failure.because(if said.is_empty() { status.to_string() } else { said.replace("error: ", "") }))
     }
 
