@@ -95,7 +95,7 @@ fn hosts_are_added_and_removed_in_every_state() {
     hosts.host(3).sh("nft delete table ip provider");
 
     // Uninstalled.
-    laptop.ok("ssh root@10.77.0.13 wharf host uninstall");
+    assert!(!laptop.ok("ssh root@10.77.0.13 wharf host uninstall 2>&1").contains("INFO"));
     laptop.says("wharf host add root@10.77.0.13", 0, &["gets wharf again"]);
     wait_for_hosts(&laptop, healthy);
 
