@@ -21,7 +21,7 @@ impl<T> Shared<T> {
 }
 
 impl<T: Clone> Shared<T> {
-    /// Returns a copy that shares nothing.
+    /// Returns a copy of the value, whose own `Shared` fields stay shared.
     pub fn to_inner(&self) -> T {
         T::clone(self)
     }
