@@ -118,7 +118,7 @@ pub struct ManifestFiles {
     /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes
     #[arg(long)]
     pub take_over: bool,
-    /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
+    /// always: look up the tags of all images again, whatever their `imagePolicy` or `pull_policy` is
     #[arg(long, value_name = "WHEN", default_value = "policy")]
     pub pull: Pull,
     /// Also delete the objects of this application that the manifests no longer contain, but no volumes
