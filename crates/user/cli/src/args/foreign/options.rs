@@ -1,10 +1,9 @@
 //! Options of other tools that do not exist here, and what to do instead.
 
 /// A command, its options that are not accepted, and the advice about them.
-const OPTIONS: [(&str, &[&str], &str); 18] = [
+const OPTIONS: [(&str, &[&str], &str); 17] = [
     ("apply", &["-k", "--kustomize"], "use 'kustomize build FOLDER | wharf apply -f -'"),
     ("apply", &["-o", "--output"], "use 'wharf diff -f FILE -o json' before, or 'wharf get' afterwards"),
-    ("apply", &["--prune"], "delete objects that have no manifest any more with 'wharf delete'"),
     ("apply", &["--force", "--server-side"], "omit it"),
     ("diff", &["-k", "--kustomize"], "use 'kustomize build FOLDER | wharf diff -f -'"),
     (
@@ -25,7 +24,7 @@ const OPTIONS: [(&str, &[&str], &str); 18] = [
         "declare a service with 'wharf apply -f FILE'",
     ),
     ("run", &["--build", "--no-deps", "-T"], "use 'wharf compose run'"),
-    ("logs", &["--no-color", "--no-log-prefix", "--until"], "use 'wharf compose logs'"),
+    ("logs", &["--no-color", "--no-log-prefix"], "use 'wharf compose logs'"),
     (
         "config",
         &["-f", "--format", "--profile", "--env-file"],
