@@ -261,7 +261,7 @@ mod tests {
         let rows: Vec<Familiar> = familiar().collect();
         assert!(rows.len() >= 40, "{}", rows.len());
         for row in rows {
-            let ours = with_samples(row.equivalent);
+            let ours = with_samples(row.equivalent.trim_end_matches(" < FILE"));
             if let Err(error) = Args::try_parse_from_line(&ours) {
                 panic!("{}: {error}", row.equivalent);
             }
