@@ -64,7 +64,7 @@ fn level(cluster: &Cluster, other_leader: Option<&str>) -> String {
     let older: Vec<&str> =
         cluster.members.iter().filter(is_older).map(|member| member.name.as_str()).collect();
     match older[..] {
-        [] => format!("{in_use}; {newest} after all servers have reported it"),
+        [] => format!("{in_use}; {newest} soon, or after an interrupted `wharf cluster upgrade` is repeated"),
         _ => format!("{in_use}; {newest} after the upgrade of {}", older.join(", ")),
     }
 }
