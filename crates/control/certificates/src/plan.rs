@@ -169,6 +169,7 @@ pub fn backoff(count: u32, time_left: Option<Millis>) -> Millis {
         0 | 1 => Millis::from_secs(2),
         2 => Millis(2 * MINUTE.0),
         _ => {
+            // A pause takes at most a quarter of the remaining lifetime, so that several attempts precede the expiry.
             let time_left = time_left.filter(|left| *left > Millis::ZERO);
             let longest = time_left.map_or(DAY, |left| Millis(left.0 / 4).clamp(shortest, DAY));
             Millis::from(Backoff::from_millis(shortest.0, longest.0).pause_after(count - 2))

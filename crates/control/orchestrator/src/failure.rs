@@ -106,6 +106,7 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, verdict: Verdict) {
             rollout::record_progress(draft);
         }
         Verdict::Pause { reason, cause } => {
+            // The new replicas lose their traffic but stay for inspection, and a resume repeats the stage.
             if let Some((_, progress)) = draft.stage() {
                 draft.set_stage(Some(StageProgress { traffic: 0, since: None, ..progress }));
             }

@@ -1,7 +1,7 @@
 //! Problems: conditions of a cluster that need the attention of a person.
 //!
 //! The leader derives them from its view (crate `problems`), and stores only events about them.
-//! `deploy/reference/problems.md` says when each kind begins and ends.
+//! `deploy/reference/problems.md` describes each kind.
 
 use std::fmt;
 

@@ -134,6 +134,7 @@ impl Claims {
         // Last, because it is the only part that can be long enough to be cut.
         parts.extend(first(&["workflow"]).map(|workflow| format!("of {workflow}")));
         let job = if parts.is_empty() { first(&["sub"]).unwrap_or_default() } else { parts.join(" ") };
+        // For a pull request on GitHub, `sha` is its merge commit.
         let [issuer, repository, commit] = [&["iss"][..], &["repository", "project_path"], &["sha"]]
             .map(|names| first(names).unwrap_or_default());
         JobIdentity::new(&issuer, &repository, &commit, &job)
