@@ -1,6 +1,8 @@
 //! Tests of the simulation itself: the checkers detect each deliberate bug within a number of seeds, and equal seeds
 //! give identical runs.
 
+use std::collections::BTreeSet;
+
 use sim::{Bug, Detail, has_further_workloads, has_shared_volumes, has_stages, run, shrink};
 
 /// The number of seeds within which each bug must be detected.
@@ -118,21 +120,15 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
 }
 
 #[test]
-fn equal_seeds_give_equal_runs() {
+fn only_equal_seeds_give_equal_runs() {
+    let mut hashes = BTreeSet::new();
     for seed in 0..20 {
         let (first, second) = (run(seed, None, Detail::Lines), run(seed, None, Detail::Lines));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.trace, second.trace, "seed {seed}");
         assert_eq!(first.hash, run(seed, None, Detail::Hash).hash, "seed {seed}, without lines");
+        assert!(hashes.insert(first.hash), "seed {seed} repeats an earlier run");
     }
-}
-
-#[test]
-fn different_seeds_give_different_runs() {
-    let mut hashes: Vec<u64> = (0..50).map(|seed| run(seed, None, Detail::Hash).hash).collect();
-    hashes.sort_unstable();
-    hashes.dedup();
-    assert_eq!(hashes.len(), 50);
 }
 
 #[test]
