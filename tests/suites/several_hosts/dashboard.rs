@@ -33,13 +33,7 @@ fn browse(script: &mut Command) {
 
 #[test]
 fn chromium_follows_deploys_failures_and_roles() {
-    browse(&mut script("acceptance.js"));
-}
-
-#[test]
-#[ignore = "needs an idle machine: tests/run long"]
-fn chromium_shows_changes_within_a_second() {
-    browse(script("acceptance.js").arg("--timed"));
+    browse(script("acceptance.js").args(timing::checks_promises().then_some("--timed")));
 }
 
 #[test]
