@@ -161,7 +161,10 @@ impl World {
                 self.cx.log(format_args!("node {node}: the data of {volume} forks"));
                 self.volumes.forked.insert(volume.clone());
             }
-            if copy.is_host_folder() && node != NODE_WITH_FOLDERS {
+            // The recovery of a host announces that a folder without a backup begins again without data.
+            let is_given_up = self.nodes[NODE_WITH_FOLDERS].removed_from.is_some()
+                && self.volumes.asked_to_remove.contains(volume);
+            if copy.is_host_folder() && node != NODE_WITH_FOLDERS && !is_given_up {
                 self.cx.violate(
                     "pinned paths are mounted on the node with their files",
                     format!("{id} on node {node}"),

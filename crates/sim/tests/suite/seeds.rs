@@ -72,6 +72,7 @@ fn rare_seeds_violate_no_invariant() {
         1346,
         3_586_315_589,
         805,
+        1315,
         2_027_010_187,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
