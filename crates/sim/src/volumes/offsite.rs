@@ -159,6 +159,8 @@ impl World {
                 .written
                 .extend(last.map(|saved| (volume.key.clone(), (saved.content, volume.current.id))));
         }
+        let unsaved = lost.volumes().iter().filter(|volume| !volumes.offsite.has_backup(volume));
+        self.volumes.abandoned.extend(unsaved.map(|volume| volume.current.id));
         let Offsite { stored, mut saved, .. } = volumes.offsite;
         saved.iter_mut().for_each(|saved| saved.at = self.cx.now);
         self.volumes.offsite = Offsite { stored, saved, ..Offsite::default() };

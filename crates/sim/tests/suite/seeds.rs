@@ -73,6 +73,7 @@ fn rare_seeds_violate_no_invariant() {
         3_586_315_589,
         805,
         1315,
+        1624,
         2_027_010_187,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
