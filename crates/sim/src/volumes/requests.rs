@@ -1,8 +1,8 @@
 //! The requests with which users replace or delete data on purpose, and the data that replicas must find afterwards.
 
-use manager::VolumeRequest;
+use manager::{View, VolumeRequest};
 use model::{CopyId, Volume, VolumeCopy, VolumeKey};
-use store::State;
+use store::{ReportedCopies, State};
 
 use super::Directory;
 use crate::{bug::Bug, plan::VolumeAction, world::World};
@@ -52,6 +52,17 @@ impl World {
         let content = (!self.cx.has(Bug::EmptyRestore)).then_some(self.volumes.last);
         self.volumes.copies.insert(id, Directory { content, ..Directory::empty(volume, node) });
         Some(VolumeCopy { id, node: self.nodes[node].info.id })
+    }
+
+    /// Returns the removal of a copy that a failed restore has left, if it keeps its volume from being created.
+    pub(crate) fn removal_of_leftover(&self, view: &View) -> Option<VolumeRequest> {
+        let copies = ReportedCopies { state: &view.state, observed: &view.observed };
+        let mut uploads =
+            self.volumes.uploaded.keys().filter_map(|id| Some((*id, self.volumes.copies.get(id)?)));
+        let (copy, directory) = uploads.find(|(id, directory)| {
+            copies.replacements(&directory.volume).iter().any(|blocking| blocking.id == *id)
+        })?;
+        Some(VolumeRequest::RemoveCopy { volume: directory.volume.clone(), copy })
     }
 
     /// Follows the restores, removals and snapshots in a committed entry.

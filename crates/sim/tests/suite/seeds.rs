@@ -50,7 +50,8 @@ fn no_seed_violates_an_invariant() {
 
 /// These are beyond the default range. They have a failed move off a drained node, a node that misses a removal, a lost
 /// host with an earlier copy elsewhere, restores of services that cannot restart, and restored states with fewer containers
-/// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, and halted services.
+/// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, halted services,
+/// recoveries without a backup, and the leftover of a restore.
 #[test]
 fn rare_seeds_violate_no_invariant() {
     for seed in [
@@ -74,6 +75,7 @@ fn rare_seeds_violate_no_invariant() {
         805,
         1315,
         1624,
+        1547,
         2_027_010_187,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
