@@ -4,6 +4,8 @@ services:
     build: .
     init: true
     restart: always
+    # A member that has its stop signal may fail the requests that it has already accepted.
+    pre_stop: [{command: [sleep, "2"]}]
     environment:
       # The members derive their ids and their common secret from it.
       MEMBER_KEY: ${S3_MEMBER_KEY:?add S3_MEMBER_KEY to .env, with the output of openssl rand -hex 32}
