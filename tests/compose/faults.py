@@ -283,7 +283,12 @@ FAULTS = {
         On.OTHER,
         sh(LEAVE_100M),
         steps(sh("rm /srv/fill.*"), wharf("scale", "shop/web", "2", "--wait")),
-        (must.report("disk-full"), must.after(wharf("scale", "shop/web", "6", "--wait")), must.keep_web_elsewhere),
+        (
+            # The server of that host can report the disk before its agent, whose report the scheduler uses.
+            must.report("disk-full .* free for images"),
+            must.after(wharf("scale", "shop/web", "6", "--wait")),
+            must.keep_web_elsewhere,
+        ),
     ),
     "bridge-route-lost": Fault(
         On.DB, sh("ip route flush dev wharf0"), NOTHING, (must.record("has restored"), must.serve())
