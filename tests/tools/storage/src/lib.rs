@@ -130,7 +130,7 @@ pub fn restic(location: &str, password: &str) -> Command {
 
 /// Tests without a server also work with Debian's restic.
 fn program(name: &str) -> Command {
-    let prepared = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/backups/bin").join(name);
+    let prepared = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/backups/bin").join(name);
     let mut command = Command::new(if prepared.exists() { prepared } else { name.into() });
     command.env_clear().env("TMPDIR", std::env::temp_dir());
     command
