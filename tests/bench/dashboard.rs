@@ -1,7 +1,7 @@
 //! The dashboard in Chromium: its pages in a large cluster, its processor time, and its log view under load.
 //!
 //! The large cluster has one real server and simulated agents ([`crate::fleet`]). The logs come from a real container.
-//! `tests/browser/measure.js` measures inside the browser, and prints its own results.
+//! `tests/scenarios/browser/measure.js` measures inside the browser, and prints its own results.
 
 use std::{
     io::{BufRead, BufReader},
@@ -87,7 +87,7 @@ fn show_load(what: &str, pids: &[i32]) {
 fn logs() {
     let cluster = Cluster::start();
     dashboard::push_busybox(&cluster);
-    let applied = cluster.apply("flood", include_str!("../browser/scenes/flood.yaml"));
+    let applied = cluster.apply("flood", include_str!("../fixtures/scenes/flood.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     let ui = Dashboard::at_socket(&cluster.socket());
     dashboard::run(script("measure.js").args(["logs", &ui.address, "/services/shop/flood/logs"]));

@@ -1,5 +1,5 @@
-//! The test application in `tests/applications`: PostgreSQL, Redis, nginx, gunicorn, a worker and Java, from Debian's
-//! packages. Tests deploy it with [`Application::deploy`] and use it through [`Payments`].
+//! The test application in `tests/fixtures/applications`: PostgreSQL, Redis, nginx, gunicorn, a worker and Java, from
+//! Debian's packages. Tests deploy it with [`Application::deploy`] and use it through [`Payments`].
 
 pub mod compose;
 pub mod images;
@@ -22,9 +22,9 @@ pub const PORT: u16 = 80;
 pub const URL: &str = "https://shop.test";
 
 const MANIFESTS: [&str; 3] = [
-    concat!(env!("CARGO_MANIFEST_DIR"), "/applications/application.yaml"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/applications/java.yaml"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/applications/dumps.yaml"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/applications/application.yaml"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/applications/java.yaml"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/applications/dumps.yaml"),
 ];
 const SERVICES: [&str; 6] = ["postgres", "redis", "web", "worker", "nginx", "java"];
 
@@ -94,8 +94,8 @@ impl Application {
         let manifests = edition.manifests().iter().map(read).collect::<Vec<_>>().join("---\n");
         let prefix = registry.map(|registry| format!("{}/", registry.address)).unwrap_or_default();
         // Paths in a manifest are relative to its file.
-        let manifests =
-            manifests.replace("{file: ", concat!("{file: ", env!("CARGO_MANIFEST_DIR"), "/applications/"));
+        let manifests = manifests
+            .replace("{file: ", concat!("{file: ", env!("CARGO_MANIFEST_DIR"), "/fixtures/applications/"));
         application.file("all.yaml", &manifests.replace("  image: ", &format!("  image: {prefix}")));
         application.apply(&[]);
         application

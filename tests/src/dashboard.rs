@@ -1,4 +1,4 @@
-//! `wharf ui` as a process, and the scripts in `tests/browser`, which use it in Chromium.
+//! `wharf ui` as a process, and the scripts in `tests/scenarios/browser`, which use it in Chromium.
 
 use std::{
     io::{BufRead, BufReader},
@@ -58,10 +58,12 @@ impl Drop for Dashboard {
     }
 }
 
-/// Returns the command for a script in `tests/browser`. It needs `tests/prepare browser` and a private host.
+/// Returns the command for a script in `tests/scenarios/browser`. It needs `tests/prepare browser` and a private host.
 pub fn script(name: &str) -> Command {
     let mut command = Command::new("node");
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("browser").join(name)).env("WHARF_BIN", program());
+    command
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/browser").join(name))
+        .env("WHARF_BIN", program());
     command
 }
 
@@ -72,7 +74,7 @@ pub fn run(script: &mut Command) {
     assert!(status.success(), "{:?} has failed: {status}", script.get_args().next());
 }
 
-/// Makes `box:1`, which the manifests in `tests/browser/scenes` use, available in their namespaces.
+/// Makes `box:1`, which the manifests in `tests/fixtures/scenes` use, available in their namespaces.
 pub fn push_busybox(cluster: &Cluster) {
     let archive = cluster.folder().join("box.tar");
     std::fs::write(&archive, busybox_archive()).expect("an archive");

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{Hosts, application::compose::succeed, archive, busybox, cluster::output_of, program};
 
 pub const HOME: &str = "/srv/laptop";
-const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ssh");
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/ssh");
 /// A site in `~/site`, which needs the image in `~/box.tar`.
 const COMPOSE: &str = "
 services:

@@ -1,4 +1,5 @@
-//! Services for the tests of routes: the Python programs in `tests/routes`, with Debian's gunicorn, websockets and gRPC.
+//! Services for the tests of routes: the Python programs in `tests/fixtures/routes`, with Debian's gunicorn, websockets
+//! and gRPC.
 //!
 //! Their image contains only these programs. Replicas mount this machine's `/usr`, which saves building and loading
 //! an image with Python for each test.
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 use crate::{archive, cli::Cli, cluster::CommandOutput, wait_for};
 
 /// The folder of the programs.
-pub const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/routes");
+pub const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/routes");
 /// Debian's Python. Another one in `PATH` would lack the packages.
 pub const PYTHON: &str = "/usr/bin/python3";
 /// The port of the replicas, unless [`Service::port`] is changed.

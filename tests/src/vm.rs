@@ -71,7 +71,7 @@ pub struct Builder {
 enum System {
     /// Busybox in memory.
     Small,
-    /// Debian with systemd on a disk that `tests/vm/root` has created.
+    /// Debian with systemd on a disk that `tests/tools/vm/root` has created.
     Debian,
 }
 

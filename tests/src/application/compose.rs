@@ -16,14 +16,14 @@ pub const BASE_IMAGE: &str = "localhost/packages:1";
 /// The published port of nginx.
 pub const PORT: u16 = 8080;
 
-/// A copy of `tests/applications` that a test may change.
+/// A copy of `tests/fixtures/applications` that a test may change.
 #[derive(Debug)]
 pub struct Project(TempDir);
 
 impl Project {
     pub fn copy() -> Project {
         let project = Project(tempfile::Builder::new().prefix("wharf-shop-").tempdir().expect("a folder"));
-        let original = concat!(env!("CARGO_MANIFEST_DIR"), "/applications");
+        let original = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/applications");
         succeed(Command::new("cp").arg("-r").arg(original).arg(project.folder()));
         images::archive(&project.images(), Edition::Small);
         project

@@ -1,5 +1,5 @@
-//! Builds the images of the test application in `tests/applications`, as one archive. They share a layer with Debian's
-//! packages.
+//! Builds the images of the test application in `tests/fixtures/applications`, as one archive. They share a layer with
+//! Debian's packages.
 //!
 //! Each image has an entrypoint that drops root privileges, a health check, a stop signal, and a volume if it stores
 //! data.
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Edition;
 use crate::archive::{add, diff_id};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/applications");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/applications");
 
 struct Application {
     name: &'static str,

@@ -1,4 +1,4 @@
-//! The kernels of virtual machines, which `tests/vm/kernel` downloads.
+//! The kernels of virtual machines, which `tests/tools/vm/kernel` downloads.
 
 use std::{
     collections::BTreeSet,
@@ -76,7 +76,7 @@ impl Kernel {
             Debian::ThirteenArm64LargePages => "debian13-arm64-16k",
         };
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/vm/kernels").join(name);
-        assert!(folder.join("vmlinuz").exists(), "there is no kernel of {name}: run tests/vm/kernel");
+        assert!(folder.join("vmlinuz").exists(), "there is no kernel of {name}: run tests/tools/vm/kernel");
         let mut versions = fs::read_dir(folder.join("lib/modules")).expect("the kernel has modules");
         let version = versions.next().expect("the modules of a version").expect("its name").file_name();
         Kernel { folder, version: version.to_string_lossy().into_owned() }

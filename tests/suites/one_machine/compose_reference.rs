@@ -5,8 +5,8 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 /// Returns whether the comparison passes, and its output.
 fn compare(wharf: &Path, arguments: &[&str]) -> (bool, String) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut command = Command::new(folder.join("compose/compare"));
-    let output = command.current_dir(folder).arg("--wharf").arg(wharf).args(arguments).output();
+    let mut command = Command::new(folder.join("scenario"));
+    let output = command.current_dir(folder).args(["compare", "--wharf"]).arg(wharf).args(arguments).output();
     let output = output.expect("the script can be started");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
@@ -15,7 +15,7 @@ fn compare(wharf: &Path, arguments: &[&str]) -> (bool, String) {
 #[ignore = "Debian 12 has no docker-compose of version 2 or later: tests/run long"]
 fn translations_equal_the_output_of_docker_compose() {
     let wharf = tests::program();
-    for (arguments, projects) in [(&["compose/projects"][..], 3), (&[".", "applications"], 1)] {
+    for (arguments, projects) in [(&["fixtures/compose"][..], 3), (&["fixtures", "applications"], 1)] {
         let (passes, output) = compare(&wharf, arguments);
         let summary = format!("{projects} equal, 0 different, 0 refused, 0 unreadable\n");
         assert!(passes && output.ends_with(&summary), "{output}");
@@ -29,7 +29,7 @@ fn translations_equal_the_output_of_docker_compose() {
     fs::write(&wrong, format!("#!/bin/sh\n'{}' \"$@\" | sed '{changes}'\n", wharf.display()))
         .expect("a script");
     fs::set_permissions(&wrong, fs::Permissions::from_mode(0o755)).expect("an executable script");
-    let (passes, output) = compare(&wrong, &["compose/projects", "layers"]);
+    let (passes, output) = compare(&wrong, &["fixtures/compose", "layers"]);
     let subjects =
         ["the image", "the command", "variable PASSWORD", "published ports", "path of /cache", "dependsOn"];
     assert!(!passes && subjects.iter().all(|subject| output.contains(subject)), "{output}");

@@ -374,10 +374,10 @@ fn single_caller_keeps_the_address_of_its_name_through_updates_and_scaled_ones_h
     hosts.end();
 }
 
-/// Runs a script of `compose/`, which starts its own hosts.
-fn passes(script: &str, arguments: &[&str]) {
-    let mut command = Command::new(format!("{}/compose/{script}", env!("CARGO_MANIFEST_DIR")));
-    let output = output_of(command.arg("--wharf").arg(tests::program()).args(arguments));
+/// Runs a scenario, which starts its own hosts.
+fn passes(scenario: &str, arguments: &[&str]) {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario"));
+    let output = output_of(command.args([scenario, "--wharf"]).arg(tests::program()).args(arguments));
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
 }
 
@@ -479,5 +479,5 @@ fn site_moves_to_a_recovered_cluster_only_on_request() {
 #[test]
 #[ignore = "it needs PostgreSQL and MinIO: tests/run long"]
 fn outside_client_follows_the_guides_with_minio() {
-    passes("../guides/follow", &[]);
+    passes("follow", &[]);
 }

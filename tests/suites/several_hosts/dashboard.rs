@@ -1,4 +1,4 @@
-//! The dashboard as its users see it. The steps in Chromium are the scripts in `tests/browser`.
+//! The dashboard as its users see it. The steps in Chromium are the scripts in `tests/scenarios/browser`.
 
 use std::{path::Path, process::Command, time::Duration};
 
@@ -13,7 +13,7 @@ use tests::{
 /// The limit for the first page with its styles and scripts.
 const FIRST_PAGE_MAX_BYTES: usize = 150_000;
 
-/// Runs a script against three new hosts. `tests/browser/cluster.js` reads the variables.
+/// Runs a script against three new hosts. `tests/scenarios/browser/cluster.js` reads the variables.
 fn browse(script: &mut Command) {
     let hosts = Hosts::start(3);
     dashboard::push_busybox(&hosts.cluster);

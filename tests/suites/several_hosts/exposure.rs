@@ -188,17 +188,16 @@ fn a_route_from_labels_follows_the_port_that_its_image_exposes() {
 }
 
 fn run_script(name: &str) {
-    let status =
-        Command::new("python3").arg(format!("{}/proxies/{name}", env!("CARGO_MANIFEST_DIR"))).status();
+    let status = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario")).arg(name).status();
     assert!(status.expect("python3 is installed").success(), "{name} has failed");
 }
 
 #[test]
 fn real_traefik_refuses_no_request_that_wharf_passes() {
-    run_script("traefik.py");
+    run_script("traefik");
 }
 
 #[test]
 fn real_oauth2_proxy_logs_in_for_one_project_and_for_several() {
-    run_script("oauth2_proxy.py");
+    run_script("oauth2_proxy");
 }

@@ -21,7 +21,7 @@ fn one_line_installs_a_client_that_adds_hosts_and_refuses_other_downloads() {
         "cp -r {ROOT}/target/published files; (cd files; sha256sum --quiet -c SHA256SUMS); ruby -c files/wharf.rb
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=releases \
             -addext subjectAltName=IP:192.0.2.2 -keyout key.pem -out certificate.pem
-        {ROOT}/tests/ssh/releases files certificate.pem key.pem >releases.log 2>&1 &"
+        {ROOT}/tests/fixtures/ssh/releases files certificate.pem key.pem >releases.log 2>&1 &"
     ));
     let recipe = fs::read_to_string("/srv/files/gitlab.yml").expect("the recipe");
     assert!(recipe.contains(&format!("\"${{WHARF_RELEASE:-{URL}}}/install\"")), "{recipe}");

@@ -13,7 +13,7 @@ use tests::{Cluster, Hosts, cluster::output_of, host::Host, hosts::FIRST_SERVER,
 
 use crate::upgrade::{SOON, newest};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/releases");
 /// 2026-12-27, the day after `40a9523/make` ran.
 const AFTER_FIRST_RELEASE: i64 = 1_798_329_600;
 /// 2015-01-01 at 13:00 UTC, an hour after the time in `record`.

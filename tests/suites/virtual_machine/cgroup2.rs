@@ -12,7 +12,7 @@ const SOON: Duration = Duration::from_secs(180);
 fn private_host_passes_its_controllers_on_under_systemd() {
     let machine = Machine::debian("private")
         .file("/root/private-host", include_str!("../../private-host"))
-        .file("/root/cgroups.sh", include_str!("../../cgroups.sh"))
+        .file("/root/tools/cgroups.sh", include_str!("../../tools/cgroups.sh"))
         .start();
     machine.ok("touch /etc/resolv.conf");
     let script = "cd /sys/fs/cgroup && echo +memory +pids >cgroup.subtree_control && cat init/memory.max";

@@ -77,7 +77,7 @@ fn check_event_streams(shop: &Shop, curl: &Curl) {
     }
 }
 
-/// Returns the client of a program in `tests/routes`. It has no environment, which could name an HTTP proxy.
+/// Returns the client of a program in `tests/fixtures/routes`. It has no environment, which could name an HTTP proxy.
 fn python_client(shop: &Shop, program: &str, host: &str) -> Command {
     let mut command = Command::new(PYTHON);
     command.env_clear().arg(format!("{PROGRAMS}/{program}")).arg(host).arg(shop.authority());

@@ -4,7 +4,7 @@
 //! its requests on to the next one. So all routers of a host are translated together, with their rules and priorities,
 //! and one that cannot work becomes a closed route. A restriction without a translation is an error.
 //!
-//! Source: the reference of Traefik's Docker provider, versions 1.7, 2.11 and 3. `tests/proxies/traefik.py` compares the
+//! Source: the reference of Traefik's Docker provider, versions 1.7, 2.11 and 3. `tests/scenario traefik` compares the
 //! result with that program. Start reading at [`Traefik::of`], then at [`hosts::routes`].
 
 mod hosts;

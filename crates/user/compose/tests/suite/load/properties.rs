@@ -7,23 +7,23 @@ use super::{check, loaded, web};
 use crate::memory::Memory;
 
 const FILES: [(&str, &str); 5] = [
-    ("compose.yaml", include_str!("../../../../../../tests/compose/projects/layers/compose.yaml")),
+    ("compose.yaml", include_str!("../../../../../../tests/fixtures/compose/layers/compose.yaml")),
     (
         "compose.override.yaml",
-        include_str!("../../../../../../tests/compose/projects/layers/compose.override.yaml"),
+        include_str!("../../../../../../tests/fixtures/compose/layers/compose.override.yaml"),
     ),
     (
         "common/services.yaml",
-        include_str!("../../../../../../tests/compose/projects/layers/common/services.yaml"),
+        include_str!("../../../../../../tests/fixtures/compose/layers/common/services.yaml"),
     ),
     (
         "database/compose.yaml",
-        include_str!("../../../../../../tests/compose/projects/layers/database/compose.yaml"),
+        include_str!("../../../../../../tests/fixtures/compose/layers/database/compose.yaml"),
     ),
-    (".env", include_str!("../../../../../../tests/compose/projects/layers/.env")),
+    (".env", include_str!("../../../../../../tests/fixtures/compose/layers/.env")),
 ];
 
-const FORMS: &str = include_str!("../../../../../../tests/compose/projects/forms/compose.yaml");
+const FORMS: &str = include_str!("../../../../../../tests/fixtures/compose/forms/compose.yaml");
 
 fn config(cases: u32) -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }

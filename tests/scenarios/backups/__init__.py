@@ -1,0 +1,1 @@
+"""Random sequences of deploys, backups, losses and restores, compared with a model."""

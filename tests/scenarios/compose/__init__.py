@@ -1,0 +1,1 @@
+"""Compose projects under wharf: comparisons with Docker Compose, and real applications."""

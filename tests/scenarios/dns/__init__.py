@@ -1,0 +1,1 @@
+"""DNS records of routes, and certificates through DNS challenges."""

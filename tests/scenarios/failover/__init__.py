@@ -1,0 +1,1 @@
+"""The replicated PostgreSQL and Garage blocks, which must keep acknowledged writes when hosts fail."""

@@ -1,0 +1,1 @@
+"""Alerts and repairs: wharf must report each outage, and stay silent during healthy operation."""
