@@ -51,7 +51,7 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
         base; wharf host add root@10.77.0.11; wharf image push -n shop {images}; wharf up -d
         export DOCKER_HOST={}; base; docker load -i {images}
         echo '{OWN_DATA}' >docker.yaml; {COMPOSE} up --wait
-        rm -r /run/user/0/*; {}/delay 25 0 20; ip netns attach laptop {builder}; ip link set near master lan up
+        rm -r /run/user/0/*; {}/../delay 25 0 20; ip netns attach laptop {builder}; ip link set near master lan up
         ip link set far netns laptop up; ip -n laptop address add 10.77.0.99/24 dev far",
         remote.address(), env!("CARGO_MANIFEST_DIR")
     ));

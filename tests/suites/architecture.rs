@@ -263,12 +263,12 @@ fn with_included_files(file: PathBuf) -> Vec<PathBuf> {
 fn declared_dependencies_are_used() {
     let root = crates().join("..");
     let mut packages = Vec::from_iter(workspace().into_values().map(|one| one.folder));
-    packages.push(root.join("tests"));
+    packages.extend(["tests", "tests/bench"].map(|folder| root.join(folder)));
     let (mut declared, mut unused) = (BTreeSet::new(), Vec::new());
     for package in packages {
         let Ok(manifest) = fs::read_to_string(package.join("Cargo.toml")) else { continue };
         let sources = package.join("src");
-        let is_tests = package.ends_with("tests");
+        let is_tests = package.starts_with(root.join("tests"));
         for (section, folder) in [
             ("[dependencies]", if is_tests { &package } else { &sources }),
             (r#"[target.'cfg(target_os = "linux")'.dependencies]"#, &sources),

@@ -86,7 +86,7 @@ pub(crate) fn enter_private_host() -> Result<(), String> {
     if std::env::var_os(INSIDE).is_some() {
         return Ok(());
     }
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/private-host");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../private-host");
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let error = Command::new(script).arg(program).args(std::env::args_os().skip(1)).env(INSIDE, "1").exec();
     Err(format!("cannot run {script}: {error}"))

@@ -14,7 +14,7 @@ const TIMED_OUT: i32 = 28;
 
 pub(super) fn table(site: &Site, subjects: &[Subject]) -> String {
     // With small packets, the program that delays them would be the limit.
-    let link = concat!(env!("CARGO_MANIFEST_DIR"), "/delay 50 0; ip netns add far; ip link set far netns far mtu 9000 up
+    let link = concat!(env!("CARGO_MANIFEST_DIR"), "/../delay 50 0; ip netns add far; ip link set far netns far mtu 9000 up
         ip link set near mtu 9000 up; ip address add 198.51.100.1/24 dev near; ip -n far address add 198.51.100.2/24 dev far");
     succeed(Command::new("sh").args(["-ec", link]));
     fs::write(site.file("body"), vec![0; 32 << 20]).expect("a file");
