@@ -132,6 +132,30 @@ fn dependencies_follow_the_folders() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+/// Crates that change often, each with the packages that such a change must not rebuild.
+const NOT_REBUILT: [(&str, &[&str]); 3] = [
+    ("sim", &["tests"]),
+    ("server", &["sim"]),
+    ("store", &["proto", "cli", "client", "dashboard", "agent", "tests"]),
+];
+
+#[test]
+fn edits_of_sim_server_and_store_rebuild_no_unrelated_package() {
+    let all = workspace();
+    for (edited, packages) in NOT_REBUILT {
+        for &package in packages {
+            let folder = all.get(package).map_or(crates().join("..").join(package), |one| one.folder.clone());
+            let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest");
+            let mut needed = section_names(&manifest, "[dependencies]");
+            needed.extend(section_names(&manifest, "[dev-dependencies]"));
+            while let Some(name) = needed.pop_first() {
+                assert_ne!(name, edited, "{package} must not depend on {edited}, even indirectly");
+                needed.extend(all.get(&name).into_iter().flat_map(|one| one.dependencies.clone()));
+            }
+        }
+    }
+}
+
 /// The shared crates that only daemons need.
 const FOR_DAEMONS: [&str; 2] = ["supervision", "metrics"];
 

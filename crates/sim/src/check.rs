@@ -3,7 +3,7 @@
 //! - [`logs`]: the written and durable log of each server, and the log matching property of Raft.
 //! - [`agreement`]: one leader per term, stable committed entries, and equal states and snapshots on all servers.
 //! - [`history`]: all requests of users and their responses. No acknowledged write is lost, and the history of each
-//!   service is linearizable ([`linear`] is the algorithm, [`service`] the sequential model).
+//!   service is linearizable ([`linearizability`] is the algorithm, [`service`] the sequential model).
 //! - [`effects`]: the list of all kinds of requests. Each acknowledged one has its effect on the state.
 //! - [`manifests`]: every spec that is stored, or that runs after a rollback, is a valid manifest.
 //! - [`access`]: grants, limits and network policies hold.
@@ -32,7 +32,6 @@ pub(crate) mod convergence;
 pub(crate) mod effects;
 mod global;
 pub(crate) mod history;
-pub mod linear;
 pub(crate) mod logs;
 mod manifests;
 pub(crate) mod migrations;

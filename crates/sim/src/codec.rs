@@ -5,7 +5,7 @@ use std::cell::RefCell;
 
 use manager::{Codec, CodecError};
 use model::{FeatureLevel, ReplicaTemplate, RevisionNumber, ServiceKey, StageProgress};
-use server::codec::WireCodec;
+use raft_log::codec::WireCodec;
 use store::{Command, RunStep, State, Step};
 
 use crate::bug::Bug;

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use server::log::{Disk, DiskFile};
+use raft_log::{Disk, DiskFile};
 
 use crate::random::Random;
 

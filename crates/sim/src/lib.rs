@@ -45,8 +45,6 @@ mod world;
 
 pub use bug::Bug;
 pub use check::effects::REQUEST_KINDS;
-/// Public for the histories of real processes.
-pub use check::linear;
 pub use exemption::Exemption;
 pub use outcome::{Outcome, Violation};
 pub use plan::{has_further_workloads, has_shared_volumes, has_stages};

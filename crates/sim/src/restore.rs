@@ -6,7 +6,7 @@
 use consensus::{HardState, Recovered};
 use manager::force_new_cluster::single_member_snapshot;
 use model::{Member, MemberId, MemberPart, ReplicaId};
-use server::codec::WireCodec;
+use raft_log::codec::WireCodec;
 use store::State;
 
 use crate::{

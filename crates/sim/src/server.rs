@@ -11,7 +11,7 @@ use consensus::{MemberId, Persist, Recovered, Role, Snapshot, Status};
 use error_chain::chain;
 use manager::{Effect, Event, Manager, PeerMembership, View};
 use model::{FeatureLevel, Millis, NodeId, Observed, ReplicaId, Timestamp};
-use server::log::Log;
+use raft_log::Log;
 use store::State;
 
 use crate::{

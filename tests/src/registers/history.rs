@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use sim::linear::{Operation, SequentialModel, is_linearizable};
+use linearizability::{Operation, SequentialModel, is_linearizable};
 
 use super::Summary;
 

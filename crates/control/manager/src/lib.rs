@@ -100,6 +100,10 @@ pub use value_warnings::ValueWarning;
 pub use view::View;
 pub use volumes::explain_conflict;
 
+/// The longest delay of a write that only records the progress of a rollout. Long compared with a write to the disk,
+/// and too short for people to notice.
+pub const ROLLOUT_PROGRESS_DELAY: Millis = Millis(20);
+
 /// Settings of one server.
 #[derive(Clone, Debug)]
 pub struct Config {

@@ -19,7 +19,7 @@ use proto::{
     session::{AgentMessage, Hello},
     v1::{self, agents_client::AgentsClient, control_client::ControlClient},
 };
-use server::log::data_keys::UnlockSource;
+use raft_log::data_keys::UnlockSource;
 use tokio::{net::UnixStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint, Uri};

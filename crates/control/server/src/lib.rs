@@ -1,7 +1,6 @@
 //! The control-plane server. It runs the manager, a pure state machine, and gives it a disk, connections and a clock.
 //!
 //! - [`event_loop`]: the thread that owns the manager, and the handle with which everything else reaches it.
-//! - [`log`]: the Raft log and the snapshots on disk, and their encryption.
 //! - [`connections`]: accepts connections, limits them, and forwards requests that only the leader can answer.
 //! - [`access`]: authentication, permissions and the audit log.
 //! - `control`: the gRPC service for services, replicas, nodes, images and logs.
@@ -29,7 +28,6 @@ mod administration;
 pub mod agents;
 mod clock;
 pub mod cluster;
-pub mod codec;
 pub mod connections;
 mod control;
 mod dns;
@@ -38,7 +36,6 @@ mod grpc_errors;
 mod https;
 mod images;
 mod leader;
-pub mod log;
 mod login;
 mod monitoring;
 pub mod peers;
@@ -57,7 +54,12 @@ use std::{
 use consensus::Recovered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use manager::{Manager, MemberError, MemberRequest};
-use model::{ClusterId, FeatureLevel, MemberId, Millis};
+use model::{ClusterId, FeatureLevel, MemberId};
+use raft_log::{
+    HostDisk, Log, SegmentSizes,
+    codec::WireCodec,
+    data_keys::{DataKeys, DataKeysError, UnlockSource},
+};
 use supervision::Watchdog;
 use tokio::{sync::oneshot, task::JoinSet};
 use trust::identity::Identity;
@@ -69,14 +71,9 @@ use crate::{
         id::CreateError,
         local_member::{LocalMember, LocalMemberError, MemberConfig, StartMode},
     },
-    codec::WireCodec,
     connections::{listener::IncomingConnections, local_socket::LocalSocket, services::Services},
     event_loop::{EventLoopHandle, Started},
     leader::Leader,
-    log::{
-        HostDisk, Log, SegmentSizes,
-        data_keys::{DataKeys, DataKeysError, UnlockSource},
-    },
     problem_finder::Finder,
 };
 
@@ -90,9 +87,6 @@ const STREAM_END_TIMEOUT: Duration = Duration::from_millis(500);
 pub const LEVEL_HOLD_FILE: &str = "hold-level";
 /// The number of applied log entries after which the server writes a snapshot.
 const ENTRIES_PER_SNAPSHOT: u64 = 10_000;
-/// The longest delay of a write that only records the progress of a rollout. Long compared with a write to the disk,
-/// and too short for people to notice.
-pub const ROLLOUT_PROGRESS_DELAY: Millis = Millis(20);
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -113,7 +107,7 @@ pub struct Config {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the log in {} cannot be used", dir.display())]
-    Log { dir: PathBuf, source: log::OpenError },
+    Log { dir: PathBuf, source: raft_log::OpenError },
     #[error("the data keys in {} cannot be used", dir.display())]
     DataKeys { dir: PathBuf, source: DataKeysError },
     #[error("the state in {} cannot be restored", dir.display())]
@@ -310,7 +304,7 @@ fn open(
     let failed = |source| Error::Log { dir: dir.clone(), source };
     let disk = HostDisk::open(&dir).map_err(failed)?;
     let cluster = member.map_or(ClusterId(seed), |member| member.identity.cluster);
-    if !log::is_there(&disk).map_err(failed)? {
+    if !raft_log::is_there(&disk).map_err(failed)? {
         cluster::id::begin_creation(&dir)?;
     }
     let cluster = cluster::id::load_or_store(&dir, cluster);
@@ -321,7 +315,7 @@ fn open(
         return Err(Error::OtherCluster { dir, found: cluster, identity: member.identity });
     }
     let unusable = |source| Error::DataKeys { dir: dir.clone(), source };
-    let is_encrypted = !DataKeys::exist_in(&dir) && log::is_encrypted(&disk).map_err(failed)?;
+    let is_encrypted = !DataKeys::exist_in(&dir) && raft_log::is_encrypted(&disk).map_err(failed)?;
     let mut keys = DataKeys::open(&dir, cluster, unlock, is_encrypted).map_err(unusable)?;
     let new = || match member {
         None => Recovered::bootstrap(seed | 1),
@@ -353,7 +347,7 @@ fn open(
     let config = manager::Config {
         consensus: consensus::Config::new(opened.recovered.id),
         entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
-        progress_delay: ROLLOUT_PROGRESS_DELAY,
+        progress_delay: manager::ROLLOUT_PROGRESS_DELAY,
         seed,
         advertised: member.map(|member| (member.config.name.clone(), member.config.advertise.clone())),
         contacts: member.map(|member| member.config.contacts.keys().copied().collect()).unwrap_or_default(),

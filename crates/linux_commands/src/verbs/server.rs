@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use cli::{Code, Failure, OrFail as _, Signals, args, read_passphrase};
 use model::Millis;
-use server::log::data_keys::UnlockSource;
+use raft_log::data_keys::UnlockSource;
 use tokio::signal::unix::SignalKind;
 
 use crate::{membership::Membership, memory};

@@ -7,11 +7,10 @@ use model::{
     ClusterId, CopyId, Generation, Lineage, NodeId, PendingRestore, ReplicaId, Retention, RevisionNumber,
     RunningReplica, SecretText, ServiceKey, StoredBackup, Timestamp, Version,
 };
-use store::BackupChange;
 
 use crate::{
-    DecodeError, codec, field, table,
-    v1::{self, after_restore::Numbered, backup_change},
+    DecodeError, field, table,
+    v1::{self, after_restore::Numbered},
 };
 
 table::enums! {
@@ -107,35 +106,6 @@ table::conversions! {
         unchecked: each(newtype(NodeId)),
         generations: with(|all| numbered(all, |it| it.0), |wire| by_service(wire, Generation)?),
         outdated: with(|all| numbered(all, |it| it.0), |wire| by_service(wire, RevisionNumber)?),
-    }
-}
-
-table::oneofs! {
-    BackupChange as backup_change::Kind {
-        Configure { destination: optional } => Configure(backup_change::Configure),
-        Request { subjects: each(parsed) } => Request(v1::BackupSubjects),
-        Ended {
-            subjects: each(parsed),
-            began: newtype(Version),
-            wall as wall_unix_ms: newtype(Timestamp),
-            backup: optional,
-            failure: same,
-        } => Ended(backup_change::Ended),
-        Restore {
-            restores: map(parsed, message),
-            lost: optional_newtype(NodeId),
-        } => Restore(backup_change::Restore),
-        Restored {
-            ids: map(parsed, same),
-            node: with(|node| node.map_or(0, |node| node.0), |node| (node != 0).then_some(NodeId(node))),
-            wall as wall_unix_ms: newtype(Timestamp),
-            failure: same,
-        } => Restored(backup_change::Restored),
-        Vanished { subjects: each(parsed) } => Vanished(v1::BackupSubjects),
-        CancelRestores { subjects: each(parsed) } => CancelRestores(v1::BackupSubjects),
-        Import {
-            part: with(|part| codec::encode_snapshot(part).into(), |wire| Box::new(codec::decode_snapshot(&wire)?))
-        } => Import,
     }
 }
 

@@ -1,14 +1,13 @@
-//! Conversions of the certificates of routes, and of the command that changes them or the settings of the proxies.
+//! Conversions of the certificates of routes.
 
 use model::{
     AccountBinding, AcmeOptions, Certificate, Challenge, ContentId, DnsProvider, DnsZone, Issued, Issuer,
     IssuerAccount, Order, OrderFailure, OrderFailureCause as Cause, SecretText, Timestamp, UpdateServer,
 };
-use store::RoutingChange;
 
 use crate::{
     DecodeError, table,
-    v1::{self, route_certificate as wire, routing_change::Kind},
+    v1::{self, route_certificate as wire},
 };
 
 table::conversions! {
@@ -94,16 +93,6 @@ table::oneofs! {
     DnsProvider as v1::dns_zone::Provider {
         Cloudflare(url: same) => Cloudflare in "cloudflare",
         Rfc2136(server: message) => Rfc2136 in "rfc2136",
-    }
-
-    RoutingChange as Kind {
-        Configure(settings: message) => Configure in "configure",
-        PutCertificate(certificate: message) => PutCertificate in "put_certificate",
-        RemoveCertificate(host: parsed) => RemoveCertificate in "remove_certificate",
-        PutAccount(account: message) => PutAccount in "put_account",
-        KeepZone(settings: message) => KeepZone in "keep_zone",
-        ReleaseZone(zone: same) => ReleaseZone in "release_zone",
-        ReportZone { zone: same, status: unless_default } => ReportZone(v1::ZoneReport) in "report_zone",
     }
 }
 

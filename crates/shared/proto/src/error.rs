@@ -105,7 +105,7 @@ impl From<model::NamespacePatternError> for Problem {
 }
 
 /// Adds the path of a field or list element to a decoding error.
-pub(crate) trait Within<T> {
+pub trait Within<T> {
     fn within(self, field: &str) -> Result<T, DecodeError>;
     /// Adds the index of a list element.
     fn within_element(self, index: usize) -> Result<T, DecodeError>;

@@ -8,7 +8,7 @@ use prost::UnknownEnumValue;
 use crate::error::{DecodeError, Problem, Within};
 
 /// Decodes a required message.
-pub(crate) fn required<W, M>(wire: Option<W>, field: &str) -> Result<M, DecodeError>
+pub fn required<W, M>(wire: Option<W>, field: &str) -> Result<M, DecodeError>
 where
     M: TryFrom<W, Error = DecodeError>,
 {
@@ -24,7 +24,7 @@ where
 }
 
 /// Decodes a list of messages.
-pub(crate) fn list<W, M>(wire: Vec<W>, field: &str) -> Result<Vec<M>, DecodeError>
+pub fn list<W, M>(wire: Vec<W>, field: &str) -> Result<Vec<M>, DecodeError>
 where
     M: TryFrom<W, Error = DecodeError>,
 {
@@ -38,7 +38,7 @@ pub fn kind<T>(wire: Option<T>, field: &str) -> Result<T, DecodeError> {
 }
 
 /// Parses a name or a digest.
-pub(crate) fn parsed<M>(text: &str, field: &str) -> Result<M, DecodeError>
+pub fn parsed<M>(text: &str, field: &str) -> Result<M, DecodeError>
 where
     M: FromStr,
     M::Err: Into<DecodeError>,
@@ -74,13 +74,13 @@ pub(crate) fn port(value: u32, field: &str) -> Result<u16, DecodeError> {
     ranged(value, 1..=65_535, field)
 }
 
-pub(crate) fn slot(value: u32) -> Result<Slot, DecodeError> {
+pub fn slot(value: u32) -> Result<Slot, DecodeError> {
     let out_of_range = Problem::OutOfRange { value: 0, min: 1, max: u64::from(u32::MAX) };
     Slot::new(value).ok_or(out_of_range).within("slot")
 }
 
 /// Decodes a stored feature level. Levels that peers report may be 0: see [`FeatureLevel::from_wire`].
-pub(crate) fn level(number: u32) -> Result<FeatureLevel, DecodeError> {
+pub fn level(number: u32) -> Result<FeatureLevel, DecodeError> {
     ranged(number, 1..=u32::MAX, "level").map(FeatureLevel)
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn array<const N: usize>(bytes: &[u8], field: &str) -> Result<[u8; N]
     bytes.try_into().map_err(|_| Problem::Length { found: bytes.len(), expected: N }).within(field)
 }
 
-pub(crate) fn hash(bytes: &[u8]) -> Result<RevisionHash, DecodeError> {
+pub fn hash(bytes: &[u8]) -> Result<RevisionHash, DecodeError> {
     array(bytes, "hash").map(RevisionHash)
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn address<M: FromStr>(text: String, field: &str) -> Result<M, Decode
 }
 
 /// Decodes an enum value.
-pub(crate) fn value<W, M>(number: i32, field: &str) -> Result<M, DecodeError>
+pub fn value<W, M>(number: i32, field: &str) -> Result<M, DecodeError>
 where
     W: TryFrom<i32, Error = UnknownEnumValue>,
     M: TryFrom<W, Error = DecodeError>,
@@ -108,7 +108,7 @@ where
 }
 
 /// Decodes each element of a list or a map.
-pub(crate) fn each<W, M, C: FromIterator<M>>(
+pub fn each<W, M, C: FromIterator<M>>(
     wire: impl IntoIterator<Item = W>,
     decode: impl FnMut(W) -> Result<M, DecodeError>,
 ) -> Result<C, DecodeError> {
@@ -121,6 +121,6 @@ pub fn inside<M>(field: &str, decode: impl FnOnce() -> Result<M, DecodeError>) -
 }
 
 /// Encodes a message that is absent for the default value, so that it adds no bytes.
-pub(crate) fn unless_default<'a, M: Default + PartialEq, W: From<&'a M>>(value: &'a M) -> Option<W> {
+pub fn unless_default<'a, M: Default + PartialEq, W: From<&'a M>>(value: &'a M) -> Option<W> {
     (*value != M::default()).then(|| value.into())
 }

@@ -4,8 +4,9 @@
 //! that the type and documentation of `X` guarantee. Encoded values always decode to equal values. Values that only a
 //! newer peer knows are errors and never guessed. The crate `manifest` checks whether a spec is sensible.
 //! Most types get both conversions from one table of their fields or variants: see `table.rs`.
+//! `raft_log` converts the types of `store`, and has the tests of the conversions, which share its generated values.
 //!
-//! Only `server`, `cli` and the I/O modules of `agent` use wire types. The crates that decide use `model`.
+//! Only `server`, `raft_log`, `cli` and the I/O modules of `agent` use wire types. The crates that decide use `model`.
 //!
 //! Start reading at [`codec`] for the format on disk, and at the `.proto` files for the format on the wire.
 
@@ -22,16 +23,14 @@ mod backups;
 mod certificate;
 pub mod codec;
 mod container;
-#[cfg(test)]
-mod decode_errors;
 pub mod directory;
 pub mod error;
 mod event;
 pub mod exec;
 pub mod field;
 pub mod history;
+mod images;
 mod kept_zone;
-mod log;
 mod log_gaps;
 mod member;
 mod network_policy;
@@ -40,23 +39,19 @@ mod objects;
 mod observed;
 mod oidc;
 mod outbox;
-mod pause;
+pub mod pause;
 pub mod position;
 mod problem;
 mod proxy;
 pub mod reason;
 mod receiver;
 mod redacted;
-#[cfg(test)]
-mod round_trip;
 mod route;
 mod runs;
 pub mod search;
 pub mod session;
 mod spec;
 mod state;
-#[cfg(test)]
-mod strategies;
 pub mod table;
 pub mod trust;
 mod values;

@@ -6,13 +6,12 @@ use model::{
     AddressRange, AllowRule, ListedRule, ListedSource, Namespace, Protocol, Source, Timestamp, Version,
     port_runs,
 };
-use store::PutNamespace;
 
 use crate::{
     domains_from_wire, domains_to_wire,
     error::{DecodeError, Problem, Within},
     field, table,
-    v1::{self, allow_rule as rule, command, directory as listed},
+    v1::{self, allow_rule as rule, directory as listed},
 };
 
 fn range(text: String) -> Result<AddressRange, DecodeError> {
@@ -129,15 +128,5 @@ table::conversions! {
         version: newtype(Version),
         created_at as created_at_unix_ms: newtype(Timestamp),
         changed_at as changed_at_unix_ms: newtype(Timestamp),
-    }
-
-    PutNamespace as command::PutNamespace {
-        name: parsed,
-        labels: same,
-        annotations: same,
-        allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
-        domains: with(|domains| domains_to_wire(domains.as_deref()), |wire| domains_from_wire(wire)?),
-        allowance: named("", unless_default),
-        at as at_unix_ms: newtype(Timestamp),
     }
 }

@@ -6,12 +6,8 @@ use model::{
     Bytes, HostFacts, HostFeature, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, ReplicaRange,
     Scheduling, Settings, Timestamp, Version,
 };
-use store::NodeChange;
 
-use crate::{
-    field, table,
-    v1::{self, node_change},
-};
+use crate::{field, table, v1};
 
 table::enums! {
     HostFeature { Containers, MemoryLimits, CpuLimits, ProcessLimits, UserNamespaces }
@@ -79,19 +75,6 @@ table::oneofs! {
             reason: same,
         } => Draining(v1::node::Draining),
         _ => Open,
-    }
-    NodeChange as node_change::Kind, kind of v1::NodeChange {
-        Down { silent_for as silent_for_ms: newtype(Millis) } => Down(node_change::Down),
-        Up => Up(node_change::Up),
-        Cordon { reason: same } => Cordon(node_change::Cordon),
-        Uncordon => Uncordon(node_change::Uncordon),
-        Drain {
-            deadline as deadline_unix_ms: optional_newtype(Timestamp),
-            reason: same,
-        } => Drain(node_change::Drain),
-        Label { set: same, unset: each(same) } => Label(node_change::Label),
-        Ssh { address: same } => Ssh(node_change::Ssh),
-        Remove { force: same } => Remove(node_change::Remove),
     }
 }
 

@@ -1,16 +1,11 @@
 //! Conversions of the rules and issuers for the login of CI jobs.
 
 use model::{Millis, OidcIssuer, OidcKeys, OidcRule, Timestamp};
-use store::OidcChange;
 
 use crate::{
     table,
     trust::{binding_from_wire, binding_to_wire},
-    v1::{
-        self,
-        oidc_change::{Kind, LogIn, PutRule},
-        oidc_rule::Patterns,
-    },
+    v1::{self, oidc_rule::Patterns},
 };
 
 table::conversions! {
@@ -34,19 +29,5 @@ table::conversions! {
         ),
         lifetime as lifetime_ms: newtype(Millis),
         created_at as created_at_unix_ms: newtype(Timestamp),
-    }
-}
-
-table::oneofs! {
-    OidcChange as Kind, kind of v1::OidcChange {
-        PutRule { rule: required, ca: same } => PutRule(PutRule) in "put_rule",
-        RemoveRule { name: parsed } => RemoveRule in "remove_rule",
-        PutKeys { issuer: message } => PutKeys in "put_keys",
-        LogIn {
-            token: required,
-            rule_created_at as rule_created_at_unix_ms: newtype(Timestamp),
-            extends: same,
-        } => LogIn(LogIn) in "log_in",
-        Prune { at: newtype(Timestamp) } => PruneAtUnixMs,
     }
 }

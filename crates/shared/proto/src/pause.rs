@@ -4,7 +4,7 @@ use model::PauseCause;
 
 use crate::v1;
 
-pub(crate) fn to_wire(cause: PauseCause) -> i32 {
+pub fn to_wire(cause: PauseCause) -> i32 {
     i32::from(match cause {
         PauseCause::Failure => v1::PauseCause::Unspecified,
         PauseCause::ErrorRate => v1::PauseCause::ErrorRate,
@@ -12,7 +12,7 @@ pub(crate) fn to_wire(cause: PauseCause) -> i32 {
     })
 }
 
-pub(crate) fn from_wire(cause: v1::PauseCause, reason: &str) -> PauseCause {
+pub fn from_wire(cause: v1::PauseCause, reason: &str) -> PauseCause {
     match cause {
         v1::PauseCause::ErrorRate => PauseCause::ErrorRate,
         v1::PauseCause::User => PauseCause::User,

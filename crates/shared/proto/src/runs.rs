@@ -1,4 +1,4 @@
-//! Conversions of jobs, their runs, and the steps that change runs.
+//! Conversions of jobs and their runs.
 
 use std::sync::Arc;
 
@@ -6,12 +6,8 @@ use model::{
     Attempt, AttemptRules, Ending, JobSpec, Millis, Mode, NodeId, PreDeploy, ReplicaId, RevisionNumber, Run,
     RunCause, RunNumber, Runs, Schedule, Timestamp, Trigger,
 };
-use store::RunStep;
 
-use crate::{
-    field, table,
-    v1::{self, run_step},
-};
+use crate::{field, table, v1};
 
 table::enums! {
     Halt { Cancelled, Restored }
@@ -112,27 +108,5 @@ table::oneofs! {
         Schedule { at: newtype(Timestamp) } => ScheduledAtUnixMs,
         PreDeploy => PreDeploy(v1::run_cause::Migration),
         Attached { key: same } => Attached,
-    }
-    RunStep as run_step::Kind, kind of v1::RunStep {
-        Create { cause: required, revision: newtype(RevisionNumber) } => Create(run_step::Create),
-        Halt { run: newtype(RunNumber), halt: value(v1::Halt) } => Halt(run_step::HaltRun),
-        Attempt {
-            run: newtype(RunNumber),
-            id: newtype(ReplicaId),
-            slot: slot,
-        } => Attempt(run_step::NewAttempt),
-        Started {
-            run: newtype(RunNumber),
-            id: newtype(ReplicaId),
-            at as at_unix_ms: newtype(Timestamp),
-        } => Started(run_step::Started),
-        Stop { id: newtype(ReplicaId) } => Stop,
-        EndAttempt {
-            run: newtype(RunNumber),
-            id: newtype(ReplicaId),
-            end: optional,
-        } => EndAttempt(run_step::EndAttempt),
-        End { run: newtype(RunNumber), end: required } => End(run_step::End),
-        Schedule { until as until_unix_ms: newtype(Timestamp), skipped: same } => Schedule(run_step::Scheduled),
     }
 }

@@ -72,8 +72,9 @@ macro_rules! enums {
     };
 }
 
-/// An enum that is the oneof `W` on the wire.
-pub trait Oneof<W>: Sized {
+/// An enum that is the oneof `W` on the wire. A crate that defines neither type satisfies the orphan rule by naming
+/// one of its own as `Owner`: `Model as Wire where Owner = Local` in [`oneofs`].
+pub trait Oneof<W, Owner = ()>: Sized {
     fn to_wire(&self) -> Option<W>;
     /// `field` is the name of the oneof, for the error about a missing or unknown variant.
     fn from_wire(wire: Option<W>, field: &str) -> Result<Self, DecodeError>;
@@ -93,13 +94,13 @@ pub trait Oneof<W>: Sized {
 /// Variants that fit no row follow as match arms, in `@encode { … } @decode { … }`.
 #[macro_export]
 macro_rules! oneofs {
-    ($($model:ty as $wire:ty $(, $field:ident of $outer:ty)? {
+    ($($model:ty as $wire:ty $(, $field:ident of $outer:ty)? $(where Owner = $owner:ty)? {
         $($variant:ident $({ $($named:tt)* })? $(($($unnamed:tt)*))?
             => $kind:ident $(($message:path))? $(in $path:literal)?,)*
         $(_ => $absent:ident,)?
         $(@encode { $($encode:tt)* } @decode { $($decode:tt)* })?
     })*) => {$(
-        impl $crate::table::Oneof<$wire> for $model {
+        impl $crate::table::Oneof<$wire $(, $owner)?> for $model {
             fn to_wire(&self) -> Option<$wire> {
                 Some(match self {
                     $($crate::fields!([Self::$variant] $({ $($named)* })? $(($($unnamed)*))?) => {

@@ -5,12 +5,10 @@ use model::{
     Scope, SecretHash, SecretText, Timestamp, TokenId,
 };
 use prost::bytes::Bytes;
-use store::TrustChange;
 
 use crate::{
     error::{DecodeError, Problem, Within},
-    field, table,
-    v1::{self, trust_change as change},
+    field, table, v1,
 };
 
 table::enums! {
@@ -107,38 +105,4 @@ pub fn scope(wire: Option<v1::access_token::Namespaces>) -> Result<Scope, Decode
     let Some(wire) = wire else { return Ok(Scope::Everywhere) };
     let patterns: Vec<model::NamespacePattern> = field::each_parsed(&wire.names, "names")?;
     Ok(Scope::Namespaces(patterns.into_iter().collect()))
-}
-
-table::oneofs! {
-    TrustChange as change::Kind, kind of v1::TrustChange {
-        Bootstrap { trust: required, tokens: list } => Found(change::Found) in "found",
-        PutJoinToken {
-            token: required,
-            replaces: optional,
-        } => PutJoinToken(change::PutJoinToken) in "put_join_token",
-        RemoveJoinToken { id: newtype(TokenId) } => RemoveJoinToken(change::RemoveJoinToken),
-        PutAccessToken { token: required } => PutAccessToken(change::PutAccessToken) in "put_access_token",
-        RemoveAccessToken { id: newtype(TokenId) } => RemoveAccessToken(change::RemoveAccessToken),
-        Rotate { trust: required, replaces: same } => Rotate(change::Rotate) in "rotate",
-        Restrict { namespace: parsed, service: optional(parsed) } => Restrict(change::Restrict) in "restrict",
-        Oidc(change: message) => Oidc in "oidc",
-        PutReceiver {
-            receiver: with(|boxed| (&**boxed).into(), |wire| Box::new(wire.try_into()?))
-        } => PutReceiver in "put_receiver",
-        RemoveReceiver { key: message } => RemoveReceiver in "remove_receiver",
-        PutRegistryLogin { login: message } => PutRegistryLogin in "put_registry_login",
-        RemoveRegistryLogin {
-            namespace: parsed,
-            registry: same,
-        } => RemoveRegistryLogin(change::RemoveRegistryLogin) in "remove_registry_login",
-        @encode {
-            TrustChange::ReportHost { host, trust } => change::Kind::Believe(belief_of(*host, *trust)),
-        }
-        @decode {
-            change::Kind::Believe(belief) => {
-                let (host, trust) = read_belief(belief).within("believe")?;
-                TrustChange::ReportHost { host, trust }
-            }
-        }
-    }
 }

@@ -7,12 +7,11 @@ use model::{
     ValueSetKey, Values, Version,
 };
 use prost::bytes::Bytes;
-use store::PutValueSet;
 
 use crate::{
     error::DecodeError,
     field, table,
-    v1::{self, command, text_template::part},
+    v1::{self, text_template::part},
 };
 
 table::enums! {
@@ -50,18 +49,6 @@ table::conversions! {
         set: required,
         values: with(|values| values_to_wire(values), |wire| values_from_wire(wire)),
         created_at as created_at_unix_ms: newtype(Timestamp),
-    }
-
-    PutValueSet as command::PutValueSet {
-        key: required,
-        labels: same,
-        annotations: same,
-        content: newtype(ContentId),
-        values: with(
-            |all| all.as_ref().map(|all| command::put_value_set::Values { values: values_to_wire(all) }),
-            |wire| wire.map(|values| values_from_wire(values.values)),
-        ),
-        at as at_unix_ms: newtype(Timestamp),
     }
 
     ValueRef as v1::ValueRef {

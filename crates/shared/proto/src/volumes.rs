@@ -8,7 +8,6 @@ use model::{
     CopyId, KeptCopy, Name, NodeId, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase,
     Volume, VolumeCopy, VolumeGeneration, VolumeKey,
 };
-use store::VolumeChange;
 
 pub use messages::progress_to_wire;
 
@@ -173,27 +172,5 @@ table::oneofs! {
         Copying => Copying(transfer::Copying),
         Switching { since as since_unix_ms: newtype(Timestamp) } => Switching(transfer::Switching),
         Failed { reason: same, at as at_unix_ms: newtype(Timestamp) } => Failed(transfer::Failed),
-    }
-    VolumeChange as change::Kind {
-        Start(transfer: message) => Start in "start",
-        Switch(key: message) => Switch in "switch",
-        Finish(key: message) => Finish in "finish",
-        Fail { transfer as slot: required, reason: same } => Fail(change::Fail) in "fail",
-        Restore {
-            volume: required,
-            copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
-        } => Restore(change::Restore) in "restore",
-        Remove { volume: message } => Remove in "remove",
-        Empty { volume: required, node: newtype(NodeId) } => Empty(change::Empty) in "empty",
-        Lead { volume: message } => Lead in "lead",
-        Retire { volume: message } => Retire in "retire",
-        Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(change::Copies),
-        Forget { copies as ids: each(newtype(CopyId)) } => Forget(change::CopyIds),
-        Adopt {
-            volume: required,
-            copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
-            above: newtype(VolumeGeneration),
-        } => Adopt(change::Adopt) in "adopt",
-        ShiftTime { from: newtype(Timestamp) } => ShiftTimeFromUnixMs,
     }
 }

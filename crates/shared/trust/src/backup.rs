@@ -10,7 +10,7 @@
 //!
 //! A decrypted piece begins with its kind: 0 begin (version of the state u64, time of the backup in Unix ms u64), 1
 //! data, 2 end (length of all data u64). The key belongs to this backup, and each piece is encrypted for its position,
-//! so truncated, missing and foreign pieces are detected. The data is a snapshot in the format of `proto::codec`, so
+//! so truncated, missing and foreign pieces are detected. The data is a snapshot in the format of `raft_log::codec`, so
 //! every later version of wharf can read it.
 //!
 //! The client encrypts the file, so that its key does not depend on the servers that the backup may have to replace.

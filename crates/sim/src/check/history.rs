@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use linearizability::{Operation, is_linearizable};
 use manager::AppliedService;
 use model::{Generation, ServiceKey, Timestamp, Version};
 use store::{Outcome, State};
 
-use super::{
-    linear::{Operation, is_linearizable},
-    service::{Action, Response, ServiceState},
-};
+use super::service::{Action, Response, ServiceState};
 use crate::world::Context;
 
 #[derive(Debug, Default)]

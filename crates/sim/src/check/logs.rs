@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use consensus::{Entry, HardState, Payload, Persist, Recovered, Snapshot, format::Position};
 use manager::Codec as _;
 use model::Version;
-use server::codec::WireCodec;
+use raft_log::codec::WireCodec;
 use store::{Command, State};
 
 use crate::world::Context;

@@ -4,11 +4,10 @@
 //! Every change increments the generation of the service. Lost, repeated and reordered writes are therefore visible in
 //! the generations, even if there was no response.
 
+use linearizability::SequentialModel;
 use manager::AppliedService;
 use model::{Service, ServiceKey};
 use store::{Outcome, State};
-
-use super::linear::SequentialModel;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceState {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use consensus::Persist;
 use manager::{Config, Manager};
 use model::FeatureLevel;
-use server::log::{Log, Opened, SegmentSizes};
+use raft_log::{Log, Opened, SegmentSizes};
 use store::State;
 
 use super::{Running, chain};
@@ -55,7 +55,7 @@ impl World {
             consensus,
             entries_per_snapshot: self.plan.snapshot_every,
             holds_level: false,
-            progress_delay: server::ROLLOUT_PROGRESS_DELAY,
+            progress_delay: manager::ROLLOUT_PROGRESS_DELAY,
             seed,
             advertised: Some(name_and_address(server)),
             contacts: self.servers[server].contacts.clone(),

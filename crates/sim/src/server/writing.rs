@@ -2,7 +2,7 @@
 
 use consensus::{Persist, Snapshot, SnapshotMeta};
 use manager::{Codec as _, Event};
-use server::codec::WireCodec;
+use raft_log::codec::WireCodec;
 use store::State;
 
 use super::chain;

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use manager::Codec as _;
 use model::ClusterId;
 use proto::v1::{self, backup_part::Part};
+use raft_log::codec::WireCodec;
 use tokio_stream::Stream;
 use tonic::Status;
 
-use crate::{codec::WireCodec, event_loop::EventLoopHandle, tasks::blocking};
+use crate::{event_loop::EventLoopHandle, tasks::blocking};
 
 /// The most bytes of data per message.
 const PART_BYTES: usize = 256 << 10;

@@ -28,6 +28,7 @@ use manager::MemberRequest;
 use model::{ClusterId, MemberId};
 use parking_lot::Mutex;
 use proto::v1;
+use raft_log::data_keys::DataKeys;
 use tonic::{Request, Response, Status};
 
 use self::{audit::AuditReader, backup::Parts};
@@ -35,7 +36,6 @@ use crate::{
     access::{Authorized, Authorizer, authorized_calls},
     agents::relay::Relays,
     event_loop::EventLoopHandle,
-    log::data_keys::DataKeys,
     tasks::blocking,
 };
 

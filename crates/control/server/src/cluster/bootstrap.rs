@@ -133,7 +133,7 @@ pub(crate) fn certify(
 
 fn store(path: &Path, command: &Command) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    durable_file::replace(path, proto::codec::encode_command(command))
+    durable_file::replace(path, raft_log::codec::encode_command(command))
 }
 
 /// Writes the CA and the address range to the replicated state. Returns when that is done.
@@ -174,7 +174,7 @@ fn read(path: &Path) -> Result<Option<Request>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| error.to_string())?,
     };
-    match proto::codec::decode_command(&bytes).map_err(|error| error.to_string())? {
+    match raft_log::codec::decode_command(&bytes).map_err(|error| error.to_string())? {
         Command::Trust(change) => Ok(Some(Request::Trust(change))),
         Command::SetReplicaRange { range, .. } => Ok(Some(Request::SetReplicaRange { range })),
         _ => Err("it does not contain the initial state of a cluster".to_owned()),

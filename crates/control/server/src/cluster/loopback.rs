@@ -14,6 +14,7 @@ use std::{
 
 use consensus::Recovered;
 use model::{ClusterId, HostRole, Name, NodeId, Protocol};
+use raft_log::codec::WireCodec;
 use store::State;
 use trust::{
     bundle::{TrustBundle, TrustTextError},
@@ -29,7 +30,6 @@ use crate::{
         bootstrap::{self, BootstrapError},
         local_member::{LocalMember, LocalMemberError, MemberConfig, StartMode},
     },
-    codec::WireCodec,
 };
 
 const FOLDER: &str = "loopback";

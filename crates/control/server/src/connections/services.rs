@@ -17,6 +17,7 @@ use proto::v1::{
     metrics_server::MetricsServer, notifications_server::NotificationsServer, oidc_server::OidcServer,
     peers_server::PeersServer,
 };
+use raft_log::data_keys::DataKeys;
 use tonic::{
     Status,
     body::Body,
@@ -42,7 +43,6 @@ use crate::{
     control::Control,
     images::push::Pushes,
     leader::Leader,
-    log::data_keys::DataKeys,
     login::{LoginService, rules::RuleService},
     monitoring::{Monitoring, Requests},
     peers::Incoming,

@@ -45,14 +45,11 @@ use manager::{
 };
 use metrics::Histogram;
 use model::{Declaration, DirectoryUpdate, Dispatch, MemberId as Id, NodeInfo, Requester, VolumeOrders};
+use raft_log::{Log, LogEvent, SavedSnapshot, codec::WireCodec};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 
-use crate::{
-    codec::WireCodec,
-    log::{Log, LogEvent, SavedSnapshot},
-    peers::{CheckSender, EventSink, PeerEvent, Peers},
-};
+use crate::peers::{CheckSender, EventSink, PeerEvent, Peers};
 use driver::Driver;
 use published::Published;
 pub(crate) use published::ServerList;

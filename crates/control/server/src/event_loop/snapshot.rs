@@ -13,13 +13,10 @@ use std::{
 use consensus::{Snapshot, SnapshotMeta};
 use error_chain::chain;
 use manager::Codec as _;
+use raft_log::{LogError, SavedSnapshot, SnapshotWriter, codec::WireCodec};
 use store::State;
 
 use super::{Input, driver::Inbox, worker::exit};
-use crate::{
-    codec::WireCodec,
-    log::{LogError, SavedSnapshot, SnapshotWriter},
-};
 
 /// The pause between attempts while the disk is full.
 const RETRY: Duration = Duration::from_secs(5);

@@ -17,6 +17,7 @@ use manager::{
     SessionId, View,
 };
 use problems::DiskStall;
+use raft_log::{Log, LogEvent, LogWriter, codec::WireCodec};
 use store::State;
 use tokio::sync::oneshot;
 
@@ -29,8 +30,6 @@ use super::{
 };
 use crate::{
     clock::{self, now},
-    codec::WireCodec,
-    log::{Log, LogEvent, LogWriter},
     peers::{PeerEvent, Peers},
 };
 

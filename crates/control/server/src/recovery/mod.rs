@@ -16,17 +16,16 @@ mod restore;
 use std::path::{Path, PathBuf};
 
 use model::{ClusterId, Member};
+use raft_log::{
+    HostDisk,
+    data_keys::{DataKeys, DataKeysError, UnlockSource},
+};
 use trust::{
     bundle::TrustTextError, ca::CaError, folder::FolderError, identity::Identity, key::RequestError,
 };
 
 pub use recover::{Recovered, recover};
 pub use restore::{NewServer, Restored, restore};
-
-use crate::log::{
-    self, HostDisk,
-    data_keys::{DataKeys, DataKeysError, UnlockSource},
-};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -39,9 +38,9 @@ pub enum RecoveryError {
     #[error("{} belongs to cluster {found}, but the backup is of cluster {expected}", dir.display())]
     OtherCluster { dir: PathBuf, found: ClusterId, expected: ClusterId },
     #[error("the log in {} cannot be used", dir.display())]
-    Log { dir: PathBuf, source: log::OpenError },
+    Log { dir: PathBuf, source: raft_log::OpenError },
     #[error("the log in {} cannot be written", dir.display())]
-    Write { dir: PathBuf, source: log::LogError },
+    Write { dir: PathBuf, source: raft_log::LogError },
     #[error("the data keys in {} cannot be used", dir.display())]
     DataKeys { dir: PathBuf, source: DataKeysError },
     #[error("{} cannot be read or written", path.display())]
@@ -95,7 +94,7 @@ impl Directory {
     }
 
     fn has_log(&self) -> Result<bool, RecoveryError> {
-        log::is_there(&self.disk).map_err(self.log_failed())
+        raft_log::is_there(&self.disk).map_err(self.log_failed())
     }
 
     /// The cluster that the directory belongs to; `drawn` if it does not say so.
@@ -114,12 +113,12 @@ impl Directory {
     }
 
     fn keys(&self, cluster: ClusterId, unlock: UnlockSource) -> Result<DataKeys, RecoveryError> {
-        let is_encrypted = log::is_encrypted(&self.disk).map_err(self.log_failed())?;
+        let is_encrypted = raft_log::is_encrypted(&self.disk).map_err(self.log_failed())?;
         let keys = DataKeys::open(&self.path, cluster, unlock, is_encrypted);
         keys.map_err(|source| RecoveryError::DataKeys { dir: self.path.clone(), source })
     }
 
-    fn log_failed(&self) -> impl Fn(log::OpenError) -> RecoveryError {
+    fn log_failed(&self) -> impl Fn(raft_log::OpenError) -> RecoveryError {
         let dir = self.path.clone();
         move |source| RecoveryError::Log { dir: dir.clone(), source }
     }

@@ -7,12 +7,9 @@ use std::path::Path;
 
 use consensus::Recovered as OnDisk;
 use model::{ClusterId, Member, MemberId, MemberPart, Timestamp};
+use raft_log::{Log, SegmentSizes, codec::WireCodec, data_keys::UnlockSource};
 
 use super::{Directory, RecoveryError, removed_members};
-use crate::{
-    codec::WireCodec,
-    log::{Log, SegmentSizes, data_keys::UnlockSource},
-};
 
 /// The result, for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,17 +7,14 @@ use manager::{Codec as _, StateTooNew};
 use model::{
     ClusterId, ClusterTrust, FeatureLevel, HostRole, Member, MemberId, MemberPart, Name, NodeId, Timestamp,
 };
+use raft_log::{Log, SegmentSizes, codec::WireCodec, data_keys::UnlockSource};
 use trust::{
     backup::Backup, bundle::TrustBundle, ca::CertificateAuthority, folder::IdentityFolder,
     identity::Identity, validity,
 };
 
 use super::{Directory, IdentityError, RecoveryError, removed_members};
-use crate::{
-    codec::WireCodec,
-    log::{Log, SegmentSizes, data_keys::UnlockSource},
-    random,
-};
+use crate::random;
 
 /// The distance between the last version in the backup and the first of the restored cluster. The lost servers cannot
 /// have written so many log entries after the backup, so no version is used twice. Versions are also at least the

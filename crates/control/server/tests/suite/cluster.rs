@@ -86,7 +86,7 @@ impl Cluster {
         let command = store::Command::Trust(store::TrustChange::Bootstrap { trust, tokens: Vec::new() });
         let data = self.home(1).data;
         std::fs::create_dir_all(&data).unwrap();
-        std::fs::write(data.join("founding"), proto::codec::encode_command(&command)).unwrap();
+        std::fs::write(data.join("founding"), raft_log::codec::encode_command(&command)).unwrap();
         self
     }
 

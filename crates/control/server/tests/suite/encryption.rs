@@ -4,13 +4,11 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
 
 use consensus::Recovered;
 use proto::v1;
-use server::{
-    log::{
-        Log,
-        data_keys::{DataKeys, DataKeysError, UnlockSource},
-    },
-    recovery::{self, RecoveryError},
+use raft_log::{
+    Log,
+    data_keys::{DataKeys, DataKeysError, UnlockSource},
 };
+use server::recovery::{self, RecoveryError};
 use trust::seal::Passphrase;
 
 use crate::{

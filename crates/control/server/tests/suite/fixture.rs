@@ -13,7 +13,8 @@ use std::{
 
 use hyper_util::rt::TokioIo;
 use proto::v1::{self, agents_client::AgentsClient, control_client::ControlClient};
-use server::{cluster::local_member::MemberConfig, log::data_keys::UnlockSource};
+use raft_log::data_keys::UnlockSource;
+use server::cluster::local_member::MemberConfig;
 use tempfile::TempDir;
 use tokio::{
     net::UnixStream,

@@ -119,7 +119,7 @@ impl Founded {
                 data.extend_from_slice(&bytes);
             }
         }
-        let state = proto::codec::decode_snapshot(&data).unwrap();
+        let state = raft_log::codec::decode_snapshot(&data).unwrap();
         let authority = CertificateAuthority::decode(&state.trust().unwrap().authority.0).unwrap();
         let folder = self.folder.with_extension("agent");
         let home = IdentityFolder::open(&folder).unwrap();

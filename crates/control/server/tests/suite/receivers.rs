@@ -12,10 +12,8 @@ use std::{
 use hyper::{Response, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use model::{Reach, Receiver, ReceiverFormat, ReceiverKey, SecretText, Severity, Timestamp};
-use proto::{
-    codec::decode_snapshot,
-    v1::{self, AccessRole, control_client::ControlClient, notifications_client::NotificationsClient},
-};
+use proto::v1::{self, AccessRole, control_client::ControlClient, notifications_client::NotificationsClient};
+use raft_log::codec::decode_snapshot;
 use tokio::net::TcpListener;
 use tonic::{Code, Request, Status, transport::Channel};
 

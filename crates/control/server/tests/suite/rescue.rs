@@ -10,9 +10,9 @@ use std::{
 
 use model::{FeatureLevel, MemberId, Timestamp};
 use proto::v1::{self, backup_part::Part};
+use raft_log::data_keys::UnlockSource;
 use server::{
     Error,
-    log::data_keys::UnlockSource,
     recovery::{NewServer, RecoveryError, recover, restore},
 };
 use trust::{

@@ -16,6 +16,7 @@ use proto::v1::{
     exec_output::{Output, exited::How},
     relay_frame::Frame,
 };
+use raft_log::codec::WireCodec;
 use store::{BackupChange, ReportedCopies, State};
 use tokio::time::timeout;
 use tonic::Status;
@@ -25,7 +26,7 @@ use super::{
     Leader, Remote,
     remote::{backup_in, refused_deletion},
 };
-use crate::{clock, codec::WireCodec, grpc_errors::internal, tasks::blocking};
+use crate::{clock, grpc_errors::internal, tasks::blocking};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The end of a command's output that its failure quotes.

@@ -103,7 +103,7 @@ impl Site {
     }
 
     async fn state(&self) -> store::State {
-        proto::codec::decode_snapshot(&taken(&self.server).await.state).unwrap()
+        raft_log::codec::decode_snapshot(&taken(&self.server).await.state).unwrap()
     }
 }
 

@@ -19,7 +19,7 @@ async fn copy_with_due_certificate(site: &Site, failure: Option<OrderFailure>) -
     stored.issued.as_mut().unwrap().renew_at = now();
     let command = Command::Routing { change: RoutingChange::PutCertificate(stored), at: now() };
     state.apply(Version(state.version().0 + 1), command).unwrap();
-    backup.state = proto::codec::encode_snapshot(&state).into();
+    backup.state = raft_log::codec::encode_snapshot(&state).into();
     Site::start_in(restored(&backup), site.ca.clone(), site.second.clone()).await
 }
 

@@ -145,7 +145,7 @@ async fn after_a_rotation_of_the_ca_only_the_new_locator_is_an_audience() {
     let old = locator(&founded.server).await;
     founded.root().await.rotate_authority(v1::RotateAuthorityRequest::default()).await.unwrap();
     eventually("the old CA is retired", || async {
-        let state = proto::codec::decode_snapshot(&taken(&founded.server).await.state).unwrap();
+        let state = raft_log::codec::decode_snapshot(&taken(&founded.server).await.state).unwrap();
         TrustBundle::is_settled(&state.trust().unwrap().bundle).then_some(()).ok_or(())
     })
     .await;

@@ -1,11 +1,13 @@
 //! Keys and logins that have aged, and the limit of logins. A changed backup provides them without a wait.
 
 use model::{AccessToken, OidcIssuer, OidcKeys, Timestamp, TokenId, Version};
-use proto::codec::{decode_snapshot, encode_snapshot};
+use raft_log::{
+    codec::{decode_snapshot, encode_snapshot},
+    data_keys::UnlockSource,
+};
 use serde_json::json;
 use server::{
     cluster::local_member::{MemberConfig, StartMode},
-    log::data_keys::UnlockSource,
     recovery::{NewServer, restore},
 };
 use store::{Command, OidcChange, State, TrustChange};

@@ -6,6 +6,7 @@ use data_planner::Catalog;
 use manager::{Codec, RequestError, StateTooNew, View};
 use model::{BackupDestination, BackupSubject, ClusterId, IdSource, Name, listing::first_few, schedule::utc};
 use proto::v1::{self, restore_backups_request::Cluster, restore_backups_response::Item};
+use raft_log::codec::WireCodec;
 use store::{BackupChange, State};
 use tonic::Status;
 use trust::{
@@ -15,7 +16,6 @@ use trust::{
 
 use super::Plan;
 use crate::{
-    codec::WireCodec,
     control::{
         Control,
         data::backups::{choice, new_destination, newest},
