@@ -49,7 +49,8 @@ pub(crate) fn run() -> Result<(), String> {
     let (project, bucket) =
         (Project::on(host), storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000))));
     project.write(SERVICE);
-    project.ok(&format!("wharf up -d; {} wharf backup setup {}/wharf", storage::credentials(), bucket.url()));
+    let url = format!("http://{}/{}", bucket.direct, storage::BUCKET);
+    project.ok(&format!("wharf up -d; {} wharf backup setup {url}/wharf", storage::credentials()));
     if files == 0 {
         measure_waits_of_postgres(&hosts, &project);
         return Ok(());
@@ -67,7 +68,7 @@ pub(crate) fn run() -> Result<(), String> {
     write_files(&data, 0..files, "first");
 
     let restic = |line: &str| {
-        let mut command = storage::restic(&format!("{}/restic", bucket.url()), "password");
+        let mut command = storage::restic(&format!("{url}/restic"), "password");
         command
             .args(line.split(' '))
             .arg("--no-cache=false")

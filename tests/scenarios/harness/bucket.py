@@ -1,9 +1,10 @@
-"""A bucket of MinIO on the private host, behind a proxy that can fail."""
+"""A bucket of MinIO on the private host, behind a proxy that can fail and checks signed headers as Amazon does."""
 
 import contextlib
 import http.client
 import http.server
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -65,6 +66,10 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
     server: Bucket
 
     def answer(self, body: bytes) -> tuple[int, dict[str, str], bytes]:
+        if signed := re.search("SignedHeaders=([^, ]*)", self.headers.get("authorization", "")):
+            unsigned = {name.lower() for name in self.headers} - {"x-amz-content-sha256", *signed[1].split(";")}
+            if any(name in ("host", "content-md5") or name.startswith("x-amz-") for name in unsigned):
+                return 403, {}, b"<Error><Code>AccessDenied</Code><Message>A header is not signed</Message></Error>"
         if outage := self.server.outages.get(self.client_address[0]):
             methods, status, code = outage.value
             if self.command in methods:

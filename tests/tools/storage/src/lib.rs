@@ -4,7 +4,7 @@ mod proxy;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -21,10 +21,13 @@ pub const REGION: &str = "harbor";
 /// The servers also answer at `BUCKET.DOMAIN`.
 pub const DOMAIN: &str = "s3.test";
 
-/// A server with an empty [`BUCKET`]. Dropping it ends the server and removes its data.
+/// A server with an empty [`BUCKET`], behind a [`Proxy`] that is as strict as Amazon. Dropping it ends the server and
+/// removes its data.
 #[derive(Debug)]
 pub struct Server {
     pub address: SocketAddr,
+    /// Bypasses the proxy, for benchmarks.
+    pub direct: SocketAddr,
     process: Child,
     folder: TempDir,
 }
@@ -32,7 +35,7 @@ pub struct Server {
 impl Server {
     /// Starts Garage. Port 0 chooses a free port.
     pub fn garage(listen: SocketAddr) -> Server {
-        let (address, rpc) = (with_port(listen), with_port(([127, 0, 0, 1], 0).into()));
+        let (address, rpc) = (free_port(listen.ip()), free_port([127, 0, 0, 1].into()));
         let folder = TempDir::new().expect("a folder");
         let (config, root) = (folder.path().join("garage.toml"), folder.path().display());
         let text = format!(
@@ -41,7 +44,8 @@ impl Server {
              [s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\nroot_domain = '.{DOMAIN}'\n"
         );
         fs::write(&config, text).expect("the configuration");
-        let server = Server::start(program("garage").arg("-c").arg(&config).arg("server"), address, folder);
+        let server =
+            Server::start(program("garage").arg("-c").arg(&config).arg("server"), listen, address, folder);
         server.wait_for("/", "HTTP/");
         let run = |line: &str| {
             let output =
@@ -59,7 +63,7 @@ impl Server {
 
     /// Starts MinIO. Port 0 chooses a free port.
     pub fn minio(listen: SocketAddr) -> Server {
-        let (address, folder) = (with_port(listen), TempDir::new().expect("a folder"));
+        let (address, folder) = (free_port(listen.ip()), TempDir::new().expect("a folder"));
         let data = folder.path().join("data");
         fs::create_dir_all(data.join(BUCKET)).expect("the bucket");
         let mut command = program("minio");
@@ -70,7 +74,7 @@ impl Server {
             .env("HOME", folder.path());
         command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
         command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_SITE_REGION", REGION)]);
-        let server = Server::start(&mut command, address, folder);
+        let server = Server::start(&mut command, listen, address, folder);
         server.wait_for("/minio/health/cluster", " 200 ");
         server
     }
@@ -80,17 +84,18 @@ impl Server {
         format!("http://{}/{BUCKET}", self.address)
     }
 
-    fn start(command: &mut Command, address: SocketAddr, folder: TempDir) -> Server {
+    fn start(command: &mut Command, listen: SocketAddr, direct: SocketAddr, folder: TempDir) -> Server {
         assert!(std::env::var_os("PRIVATE_HOST").is_some(), "servers run only in tests/private-host");
         let log = File::create(folder.path().join("log")).expect("a log");
         let process = command.stdout(log.try_clone().expect("a log")).stderr(log).spawn();
-        Server { address, process: process.expect("the programs of `tests/prepare backups`"), folder }
+        let address = Proxy::start(listen, direct).address;
+        Server { address, direct, process: process.expect("the programs of `tests/prepare backups`"), folder }
     }
 
     fn wait_for(&self, path: &str, expected: &str) {
         let deadline = Instant::now() + timing::patience(Duration::from_secs(30));
         let ask = || {
-            let (mut stream, mut answer) = (TcpStream::connect(self.address)?, String::new());
+            let (mut stream, mut answer) = (TcpStream::connect(self.direct)?, String::new());
             write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address)?;
             stream.read_to_string(&mut answer).map(|_| answer)
         };
@@ -136,6 +141,6 @@ fn program(name: &str) -> Command {
     command
 }
 
-fn with_port(address: SocketAddr) -> SocketAddr {
-    TcpListener::bind(address).and_then(|listener| listener.local_addr()).expect("a free port")
+fn free_port(address: IpAddr) -> SocketAddr {
+    TcpListener::bind((address, 0)).and_then(|listener| listener.local_addr()).expect("a free port")
 }

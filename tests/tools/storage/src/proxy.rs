@@ -1,4 +1,4 @@
-//! A proxy of HTTP/1.1 that adds faults.
+//! A proxy of HTTP/1.1 that adds faults, and the rule of Amazon S3 about signed headers.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -30,10 +30,15 @@ pub enum Fault {
 impl Fault {
     /// Returns the status, further header lines and the body, unless the server is to answer the request.
     fn answer(self, head: &[String]) -> Option<(u16, String, String)> {
-        let error = |code, message| format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+        let error = |code: &str, message: &str| {
+            format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>")
+        };
         let mut words = head.first()?.split(' ');
         let asked = words.next()?;
         let has_checksum = head.iter().any(|line| line.to_lowercase().starts_with("content-md5:"));
+        if let Some(name) = unsigned_header(head) {
+            return Some((403, String::new(), error("AccessDenied", &format!("{name} is not signed"))));
+        }
         match self {
             Fault::Status(status) => Some((status, String::new(), "<html>Sorry</html>".into())),
             Fault::Error { method, status, code, message } => {
@@ -48,6 +53,17 @@ impl Fault {
             Fault::None | Fault::Slow { .. } | Fault::CutOff => None,
         }
     }
+}
+
+/// Returns a header that Amazon wants signed, and that the signature omits. MinIO and Garage accept some of these.
+fn unsigned_header(head: &[String]) -> Option<String> {
+    let signed = head.iter().find_map(|line| line.split_once("SignedHeaders=")?.1.split(',').next())?;
+    let mut names = head.iter().filter_map(|line| Some(line.split_once(':')?.0.to_lowercase()));
+    names.find(|name| {
+        let is_required = matches!(name.as_str(), "host" | "content-md5")
+            || name.starts_with("x-amz-") && name != "x-amz-content-sha256";
+        is_required && !signed.split(';').any(|signed| signed == name)
+    })
 }
 
 /// Listens until the process ends.
@@ -133,4 +149,20 @@ fn copy(mut from: impl Read, mut to: impl Write, fault: Fault) -> io::Result<()>
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unsigned_checksum_is_refused() {
+        let status = |signed: &str| {
+            let proof = format!("Authorization: AWS4-HMAC-SHA256 SignedHeaders={signed}, Signature=0");
+            let head = ["PUT /a HTTP/1.1", "Host: s3.test", "Content-MD5: a", &proof].map(str::to_owned);
+            Fault::None.answer(&head).map(|(status, ..)| status)
+        };
+        assert_eq!(status("host"), Some(403));
+        assert_eq!(status("content-md5;host"), None);
+    }
 }
