@@ -6,7 +6,6 @@
 mod verbs;
 
 mod allocator;
-mod demo;
 mod installation;
 mod logging;
 mod membership;
@@ -28,7 +27,7 @@ pub use name_services::use_built_in_name_services;
 pub fn main() -> ExitCode {
     // The program of the demo image is not a user command, so the grammar does not have it.
     if std::env::args_os().nth(1).is_some_and(|verb| verb == "hello") {
-        return demo::hello::run();
+        return hello::run();
     }
     if std::env::args_os().nth(1).is_some_and(|verb| verb == agent::BACKUP_WORKER) {
         return agent::run_backup_worker()

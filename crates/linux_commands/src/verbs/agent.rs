@@ -8,7 +8,7 @@ use model::{Bytes, MilliCpu};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::server::{end_with_parent, stop_signal};
-use crate::{allocator, demo, memory, node_name, process_lock::ProcessLock};
+use crate::{allocator, memory, node_name, process_lock::ProcessLock};
 
 /// How long SIGTERM waits for a SIGPWR that was sent before it.
 const SIGPWR_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
@@ -48,7 +48,6 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     memory::disable_huge_pages();
     // After the fork, because the launcher survives for a moment if this process is killed, and would keep the lock.
     let _lock = take_lock(&args.prefix)?;
-    import_demo_images(&args)?;
     let (stop_now, stop_on_exit) = (args.stop_now, args.stop_on_exit);
 
     let mut tokio = tokio::runtime::Builder::new_multi_thread();
@@ -104,17 +103,6 @@ fn take_lock(prefix: &str) -> Result<ProcessLock, Failure> {
     })
 }
 
-/// Imports the demo images before the agent opens the store, so that its first report contains them. If that fails, for
-/// example because the disk is full, the agent still manages its replicas.
-fn import_demo_images(args: &args::Agent) -> Result<(), Failure> {
-    let store = image::Store::open(&args.data.join("images")).or_fail("the image store cannot be opened")?;
-    if let Err(error) = demo::image::import(&store, &args.data.join("demo-image")) {
-        let error: &(dyn std::error::Error + 'static) = &error;
-        tracing::error!(error, "cannot create the demo image; the agent retries at its next start");
-    }
-    Ok(())
-}
-
 fn config(args: args::Agent) -> Result<Config, Failure> {
     Ok(Config {
         name: node_name::choose(&args.data, args.name.as_deref())?,
@@ -134,6 +122,8 @@ fn config(args: args::Agent) -> Result<Config, Failure> {
         open_firewalls: args.open_firewalls,
         stop_on_exit: args.stop_on_exit,
         proxy_arguments: super::proxy::arguments(args.log.format),
+        // Tests name a small program.
+        demo_program: std::env::var_os("WHARF_DEMO_PROGRAM").map(Into::into),
         version: version::get().to_owned(),
         data_dir: args.data,
         run_dir: args.run,

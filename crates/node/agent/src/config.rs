@@ -48,6 +48,8 @@ pub struct Config {
     pub stop_on_exit: bool,
     /// The arguments with which this program calls [`crate::proxy::serve`]. The agent appends the directory.
     pub proxy_arguments: Vec<String>,
+    /// The program in the demo image, in place of this one.
+    pub demo_program: Option<PathBuf>,
     /// The version of the program, which the node reports.
     pub version: String,
 }

@@ -12,9 +12,10 @@
 //! | `usage` | capacity, usage and its history | `networking` |
 //! | `networking` | addresses, load balancers, firewalls, keys and names | |
 //! | `paths` | host paths and devices | |
-//! | `kept_logs`, `puller` | logs of removed replicas; the client of registries | |
+//! | `kept_logs`, `puller`, `demo_image` | logs of removed replicas; the client of registries; the built-in image | |
 
 mod container;
+mod demo_image;
 mod error;
 pub(crate) mod kept_logs;
 mod lifecycle;
@@ -87,6 +88,7 @@ pub(crate) struct Host {
     pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
     pub(crate) volume_inventory: Arc<Inventory>,
     pub(crate) provisional: Arc<volumes::provisional::Watch>,
+    pub(crate) demo_image: Arc<demo_image::DemoImage>,
     pub(crate) puller: Arc<Puller>,
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
@@ -214,6 +216,7 @@ impl Host {
         let (network, state) = (Arc::new(network), Arc::new(Mutex::new(state)));
         let puller = Arc::new(Puller::new(config.registries.clone()));
         Ok(Host {
+            demo_image: Arc::new(demo_image::DemoImage::open(&config, &images)),
             volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
             history: Arc::new(History::new(config.history_dir())),
             addresses: Arc::new(watch::Sender::new(OwnAddresses {

@@ -132,7 +132,7 @@ async fn answer_request(
         }
         Some(Request::Exec(request)) => exec::serve(host, request, stream, events).await,
         Some(Request::LoadImage(request)) => images::load(host, request, stream, events).await,
-        Some(Request::ListImages(request)) => images::list(host, request, stream).await,
+        Some(Request::ListImages(request)) => images::list(host, request, stream, events).await,
         Some(Request::RemoveImage(request)) => images::remove(host, request, stream, events).await,
         Some(Request::ListListeners(request)) => listeners::list(host, request, stream).await,
         Some(Request::ResolveImage(request)) => images::resolve(host, request, stream).await,

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if std::env::args().any(|arg| arg == "--list") {
-        println!("the_agent_on_this_host: test");
+        println!("timed::the_agent_on_this_host: test");
         return ExitCode::SUCCESS;
     }
     if !rustix::process::geteuid().is_root() {
@@ -383,7 +383,8 @@ fn starts_and_removes_50_replicas_at_once(host: &TestHost) {
 }
 
 fn loads_lists_and_removes_images(host: &TestHost) {
-    let listed = host.server.relay(Request::ListImages(v1::open::ListImages { all: false }), &[]);
+    let listed =
+        host.server.relay(Request::ListImages(v1::open::ListImages { all: false, create_demo: false }), &[]);
     assert!(
         matches!(&listed[..], [Frame::Images(list), Frame::End(_)] if list.images.len() == 1),
         "{listed:?}"
@@ -406,7 +407,9 @@ fn loads_lists_and_removes_images(host: &TestHost) {
 fn stop_on_exit_removes_everything(host: &TestHost) {
     // The image has lost its name, and is removed after its last replica. Without it, a replica cannot be prepared.
     host_support::wait_for_value("the image is removed", || {
-        let listed = host.server.relay(Request::ListImages(v1::open::ListImages { all: true }), &[]);
+        let listed = host
+            .server
+            .relay(Request::ListImages(v1::open::ListImages { all: true, create_demo: false }), &[]);
         matches!(&listed[..], [Frame::Images(list), _] if list.images.is_empty()).then_some(())
     });
     host.server.dispatch_full(vec![host.sleeper(ReplicaId(200), Desired::Running)]);

@@ -149,7 +149,10 @@ pub use proxy::{
     Responses, Rise, RiseOf, RouteSample,
 };
 pub use pulled_image::PulledImage;
-pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameError, PushedReference};
+pub use pushed_image::{
+    CLUSTER_REGISTRY, DEMO_IMAGES, DEMO_PROGRAM, DEMO_REPOSITORY, PushedImage, PushedName, PushedNameError,
+    PushedReference,
+};
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};

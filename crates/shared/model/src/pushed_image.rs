@@ -12,6 +12,12 @@ pub use image_name::split_registry;
 
 use crate::{Digest, Name, Timestamp, id::NameError};
 
+/// The image that agents make of their own program.
+pub const DEMO_REPOSITORY: &str = "wharf.local/hello";
+/// Its names, in the order of their versions.
+pub const DEMO_IMAGES: [&str; 2] = ["wharf.local/hello:1", "wharf.local/hello:2"];
+/// The path of the program in that image.
+pub const DEMO_PROGRAM: &str = "/wharf";
 /// The domain of the cluster's registry in image names. The top-level domain `internal` is reserved for private use, so
 /// no public registry can have the name.
 pub const CLUSTER_REGISTRY: &str = "wharf.internal";

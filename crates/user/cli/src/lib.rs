@@ -53,13 +53,7 @@ pub use crate::{
     },
     signals::Signals,
     verbs::{
-        administration::{
-            hosts::steps,
-            ui::{
-                publish::{DEMO_PROGRAM, DEMO_REPOSITORY},
-                serve_in_background as serve_dashboard,
-            },
-        },
+        administration::{hosts::steps, ui::serve_in_background as serve_dashboard},
         deploy::{apply::warn_of, dev::make_healthy},
     },
 };

@@ -23,6 +23,7 @@ use crate::{
     access::Authorized,
     agents::relay::{Relay, Relays},
     grpc_errors::{invalid, not_found, stopped},
+    images::demo,
     tasks::Subtasks,
 };
 
@@ -108,7 +109,8 @@ impl Control {
     ) -> Result<v1::ListImagesResponse, Status> {
         self.view_with_agents(|_, _| true).await?;
         let node = request.node.as_deref();
-        let wanted = open::Request::ListImages(open::ListImages { all: true });
+        let wanted =
+            open::Request::ListImages(open::ListImages { all: true, create_demo: !request.stored_only });
         let found = self.ask(&self.relays.nodes(node)?, wanted).await?;
         let (view, may_read) = (self.event_loop.local_view(), request.visible_namespaces());
         let users = ImageServices::of(&view.state, may_read.as_ref());
@@ -144,6 +146,9 @@ impl Control {
         let uses = RemovalCheck { users, may_read };
         if let Some(images) = self.remove_pushed(&reference, &uses).await? {
             return Ok(v1::RemoveImageResponse { images });
+        }
+        if demo::is_named_by(&reference) {
+            demo::create(&self.event_loop, &self.relays).await;
         }
         self.check_loaded_unused(&reference, &uses)?;
         let wanted = open::Request::RemoveImage(open::RemoveImage { reference: reference.clone() });

@@ -2,9 +2,11 @@
 //!
 //! - [`push`]: the gRPC service that receives images and sends them to a node.
 //! - [`registry`]: the same for `docker push`, over HTTP.
+//! - [`demo`]: the built-in image, which each node creates itself.
 //!
 //! Images that nodes load or pull from registries are in `control`.
 
+pub(crate) mod demo;
 mod limits;
 pub(crate) mod push;
 pub(crate) mod registry;

@@ -13,6 +13,7 @@ mod supervisor;
 mod authority_rotation;
 pub(crate) mod backups;
 mod certificates;
+mod demo_image;
 mod dns_records;
 mod full_disks;
 mod image_copies;
@@ -64,6 +65,7 @@ impl Leader {
             .with("authority rotation", authority_rotation::run)
             .with("backups", backups::run)
             .with("certificates", certificates::run)
+            .with("demo image", demo_image::run)
             .with("DNS records", dns_records::run)
             .with("full disks", full_disks::run)
             .with("image copies", image_copies::run)

@@ -157,8 +157,10 @@ async fn lists_and_removes_images_on_their_nodes() {
     );
 
     let mut agent = Agent::start(&server, 1).await;
-    let status =
-        control.list_images(v1::ListImagesRequest { node: Some("n9".to_owned()) }).await.unwrap_err();
+    let status = control
+        .list_images(v1::ListImagesRequest { node: Some("n9".to_owned()), stored_only: false })
+        .await
+        .unwrap_err();
     assert!(status.message().contains("no node named n9"), "{status:?}");
     let answer = async {
         let relay = agent.relay().await;

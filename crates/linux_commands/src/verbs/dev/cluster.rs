@@ -50,7 +50,7 @@ impl Cluster {
         );
         self.start_server("server".to_owned(), server)?;
         self.start_agent("agent".to_owned(), agent)?;
-        let headline = "starting a server and an agent (the first start creates the demo image)";
+        let headline = "starting a server and an agent";
         self.until(headline, nodes_ready(global, &[])).await
     }
 

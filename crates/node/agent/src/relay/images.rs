@@ -46,7 +46,16 @@ pub(super) async fn list(
     host: &Host,
     request: v1::open::ListImages,
     stream: &mut RelayStream,
+    events: &EventSender,
 ) -> Result<(), StreamError> {
+    if request.create_demo {
+        match host.blocking(|host| host.demo_image.create(&host.images)).await? {
+            Ok(true) => drop(events.send(LoopEvent::ImagesChanged)),
+            Ok(false) => {}
+            // Users need the list most when the disk is full.
+            Err(error) => tracing::error!(error = chain(&error), "cannot create the demo image"),
+        }
+    }
     let list = host.blocking(move |host| {
         let unnamed = if request.all { host.images.list_unnamed() } else { Vec::new() };
         host.images.list().map(|named| [named, unnamed].concat())

@@ -88,6 +88,7 @@ impl TestHost {
             registries: Default::default(),
             open_firewalls: false,
             stop_on_exit,
+            demo_program: None,
             proxy_arguments: Vec::new(),
             version: "test".to_owned(),
         }

@@ -9729,6 +9729,9 @@ pub struct ListImagesRequest {
     /// The name of a node. Absent: all nodes.
     #[prost(string, optional, tag = "1")]
     pub node: ::core::option::Option<::prost::alloc::string::String>,
+    /// Nodes that lack the demo image do not create it for this list.
+    #[prost(bool, tag = "2")]
+    pub stored_only: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListImagesResponse {
@@ -14112,6 +14115,9 @@ pub mod open {
         /// Includes images without a name.
         #[prost(bool, tag = "1")]
         pub all: bool,
+        /// Creates the demo image first, if the node lacks it. Agents that ignore this create it at their start.
+        #[prost(bool, tag = "2")]
+        pub create_demo: bool,
     }
     /// The agent sends one `images` frame with the removed images.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

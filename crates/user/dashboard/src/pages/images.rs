@@ -63,8 +63,10 @@ async fn list(visit: &Visit, nodes: &[NodeView]) -> (Vec<v1::Image>, Vec<String>
     let ask = |node: Option<String>| {
         let mut client = visit.client();
         async move {
-            let answer =
-                tokio::time::timeout(ANSWER_TIMEOUT, client.list_images(v1::ListImagesRequest { node }));
+            let answer = tokio::time::timeout(
+                ANSWER_TIMEOUT,
+                client.list_images(v1::ListImagesRequest { node, stored_only: true }),
+            );
             Some(answer.await.ok()?.ok()?.into_inner().images)
         }
     };

@@ -24,6 +24,7 @@ use crate::{
         login_for,
     },
     grpc_errors::stopped,
+    images::demo,
 };
 
 /// The manager asks for digests, then for the volumes of these images, and then for folders.
@@ -47,6 +48,11 @@ impl Control {
         intent: Intent,
         may_read: Option<&NamespaceSet>,
     ) -> Result<Reply, Status> {
+        let mut uses_demo = (declarations.iter().filter_map(Declaration::as_service))
+            .any(|service| service.spec.template.images().any(|image| demo::is_named_by(&image.reference)));
+        if uses_demo {
+            demo::create(&self.event_loop, &self.relays).await;
+        }
         let mut questions = 0;
         loop {
             let request =
@@ -57,6 +63,11 @@ impl Control {
             };
             match &error {
                 _ if questions == MAX_QUESTIONS => return Err(refusal(error, may_read)),
+                // The first node may have become ready a moment ago.
+                RequestError::Images(_) if std::mem::take(&mut uses_demo) => {
+                    demo::create(&self.event_loop, &self.relays).await;
+                    continue;
+                }
                 RequestError::Images(errors)
                     if self.look_up_images(declarations, errors, intent == Intent::DryRun).await? => {}
                 RequestError::NeedsFacts { images, folders } => {

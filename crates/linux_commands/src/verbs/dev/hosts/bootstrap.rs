@@ -59,7 +59,7 @@ impl Hosts {
         for daemon in new {
             daemon.start(cluster)?;
         }
-        let headline = "starting all servers and agents (the first start creates the demo image)";
+        let headline = "starting all servers and agents";
         cluster.until(headline, self.all_up(global)).await
     }
 

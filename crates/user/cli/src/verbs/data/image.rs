@@ -163,7 +163,7 @@ impl Write for ChunkWriter {
 }
 
 async fn listed(client: &mut Client) -> Result<Vec<v1::Image>, Failure> {
-    Ok(client.list_images(v1::ListImagesRequest { node: None }).await?.into_inner().images)
+    Ok(client.list_images(v1::ListImagesRequest::default()).await?.into_inner().images)
 }
 
 async fn prune(

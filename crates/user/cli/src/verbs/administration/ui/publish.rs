@@ -1,6 +1,6 @@
 //! `wharf ui publish` and `unpublish`: the published dashboard is an ordinary service with a route.
 //!
-//! Its image is the one that each agent makes of its own program (`host::demo`), so it needs no registry. It has a
+//! Its image is the one that each agent makes of its own program (`demo_image.rs`), so it needs no registry. It has a
 //! namespace that only admins of the cluster can change, because the service sees the tokens of its users.
 //!
 //! Start at [`publish`].
@@ -11,7 +11,10 @@ use client::{
     Client,
     query::{self, StatusQuery},
 };
-use model::{EnvValue, FeatureLevel, ImageRef, Name, ObjectKey, Service, ServiceKey, ServiceSpec};
+use model::{
+    DEMO_PROGRAM, DEMO_REPOSITORY, EnvValue, FeatureLevel, ImageRef, Name, ObjectKey, Service, ServiceKey,
+    ServiceSpec,
+};
 use proto::v1;
 use serde_json::{Value as Json, json};
 use trust::{permissions::DASHBOARD_NAMESPACE, token::login::Locator};
@@ -28,10 +31,6 @@ use crate::{
     wait::{self, WaitTarget},
 };
 
-/// The image that agents make of their own program.
-pub const DEMO_REPOSITORY: &str = "wharf.local/hello";
-/// The path of the program in that image.
-pub const DEMO_PROGRAM: &str = "/wharf";
 /// Far more than the replicas need to stop.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -137,7 +136,7 @@ async fn facts(client: &mut Client, addresses: Vec<String>) -> Result<Facts, Fai
         Some((image.digest.as_str(), node.node.info.agent_version.as_str()))
     });
     let image = choose_image(&tag, builds).ok_or_else(|| {
-        let help = "agents create it when they start: see `wharf get nodes`, or restart an agent";
+        let help = "nodes need free disk space to create it: see `wharf get nodes`, and the log of an agent";
         Failure::new(format!("no node has the image {tag}, which contains the dashboard")).help(help)
     })?;
     Ok(Facts { locator, image, nodes: nodes.len() })

@@ -17,6 +17,7 @@
 
 use std::{
     convert::Infallible,
+    io::Write as _,
     net::{Ipv4Addr, Ipv6Addr},
     process::ExitCode,
     sync::{
@@ -27,7 +28,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use cli::{eprint, say};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, Response, StatusCode, body::Incoming, header, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -56,9 +56,14 @@ pub fn run() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"));
     runtime.and_then(|runtime| runtime.block_on(serve())).unwrap_or_else(|reason| {
-        eprint(&format!("hello: {reason}\n"));
+        eprintln!("hello: {reason}");
         ExitCode::FAILURE
     })
+}
+
+/// Unlike `println!`, survives a full disk.
+fn say(line: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stdout(), "{line}");
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -143,7 +148,7 @@ async fn serve() -> Result<ExitCode, String> {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => { connections.spawn(answer(stream, hello.clone())); }
-                Err(error) => eprint(&format!("a connection could not be accepted: {error}\n")),
+                Err(error) => eprintln!("a connection could not be accepted: {error}"),
             },
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             tick = work.tick() => {

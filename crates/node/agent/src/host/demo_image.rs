@@ -1,7 +1,7 @@
 //! The built-in demo images `wharf.local/hello:1` and `wharf.local/hello:2`.
 //!
-//! They contain this program (see `hello`) and its shared libraries, copied from the host. So they need no registry, no
-//! network and no separate download. The published dashboard runs from them too. Start at [`import`].
+//! They contain this program (see the crate `hello`) and its shared libraries, so they need no registry and no network.
+//! The published dashboard runs from them too. Copying the program takes seconds, so it waits until a server asks.
 
 use std::{
     collections::BTreeSet,
@@ -9,48 +9,69 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cli::{DEMO_PROGRAM, DEMO_REPOSITORY};
 use image::{FileContent, FileEntry, ImageConfig, LoadError, Store};
+use model::{DEMO_IMAGES, DEMO_PROGRAM};
+use parking_lot::Mutex;
 
-const TAGS: [&str; 2] = ["1", "2"];
+use crate::config::Config;
 
 /// The paths at which programs expect the dynamic linker, for each supported architecture. Source: the System V ABI
 /// supplements for x86-64 and AArch64.
 const LINKERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("the program's own files cannot be read")]
+pub(crate) enum Error {
+    #[error("the program cannot be copied")]
     Own(#[from] io::Error),
     #[error("the image store refuses the demo image")]
     Load(#[from] LoadError),
-    #[error("the image store cannot be read")]
-    Store(#[from] image::Error),
 }
 
-/// Imports the images, unless the store has those of this build. The file `stamp` records the build of the last import.
-pub fn import(store: &Store, stamp: &Path) -> Result<(), Error> {
-    let program = std::env::current_exe()?;
-    let build = build_of(&program)?;
-    let mut complete = fs::read_to_string(stamp).is_ok_and(|known| known == build);
-    for tag in TAGS {
-        complete = complete && store.resolve(&format!("{DEMO_REPOSITORY}:{tag}"))?.is_some();
+#[derive(Debug)]
+pub(crate) struct DemoImage {
+    program: PathBuf,
+    /// Those of the start. Lookups of names load further ones, which would give the nodes different images.
+    libraries: BTreeSet<PathBuf>,
+    /// The file that records the build in the images. It is locked while they are created.
+    stamp: Mutex<PathBuf>,
+}
+
+impl DemoImage {
+    /// Removes the names from the images of another build. Services keep these by their digests.
+    pub(crate) fn open(config: &Config, store: &Store) -> DemoImage {
+        // Unlike its path, this link leads to the running program after an upgrade has replaced the file.
+        let program = config.demo_program.clone().unwrap_or_else(|| "/proc/self/exe".into());
+        let stamp = config.data_dir.join("demo-image");
+        if fs::read_to_string(&stamp).ok() != build_of(&program).ok()
+            && let Err(error) = DEMO_IMAGES.iter().try_for_each(|name| store.remove(name).map(drop))
+        {
+            tracing::warn!(%error, "cannot remove the demo image of an earlier build");
+        }
+        DemoImage { program, libraries: libraries().unwrap_or_default(), stamp: Mutex::new(stamp) }
     }
-    if complete {
-        return Ok(());
+
+    /// Creates the images, unless the store has them. Returns whether it has changed.
+    pub(crate) fn create(&self, store: &Store) -> Result<bool, Error> {
+        let stamp = self.stamp.lock();
+        if DEMO_IMAGES.iter().all(|name| matches!(store.resolve(name), Ok(Some(_)))) {
+            return Ok(false);
+        }
+        fs::write(&*stamp, build_of(&self.program)?)?;
+        import(store, self.program.clone(), &self.libraries).map(|()| true)
     }
-    let libraries = libraries()?;
+}
+
+fn import(store: &Store, program: PathBuf, libraries: &BTreeSet<PathBuf>) -> Result<(), Error> {
     let mut files =
         vec![FileEntry { path: DEMO_PROGRAM.to_owned(), mode: 0o755, content: FileContent::CopyOf(program) }];
-    files.extend(linker(&libraries));
-    for library in &libraries {
+    files.extend(linker(libraries));
+    for library in libraries {
         files.extend(with_its_links(library)?);
     }
     let folders: BTreeSet<String> =
         libraries.iter().filter_map(|library| Some(library.parent()?.display().to_string())).collect();
     let search = folders.into_iter().collect::<Vec<_>>().join(":");
-    let names = TAGS.map(|tag| format!("{DEMO_REPOSITORY}:{tag}"));
-    let config = |tag| ImageConfig {
+    let config = |tag: u32| ImageConfig {
         entrypoint: vec![DEMO_PROGRAM.to_owned(), "hello".to_owned()],
         env: vec![format!("HELLO_VERSION={tag}"), format!("LD_LIBRARY_PATH={search}")],
         // The program needs no privileges, so it runs as the user "nobody".
@@ -58,9 +79,8 @@ pub fn import(store: &Store, stamp: &Path) -> Result<(), Error> {
         exposed_ports: vec!["8080/tcp".to_owned()],
         ..ImageConfig::default()
     };
-    let variants = names.iter().zip(TAGS).map(|(name, tag)| (name.as_str(), config(tag)));
+    let variants = DEMO_IMAGES.into_iter().zip(1..).map(|(name, tag)| (name, config(tag)));
     store.import(&files, variants.collect(), Some(env!("CARGO_PKG_VERSION")))?;
-    fs::write(stamp, build)?;
     Ok(())
 }
 
