@@ -467,3 +467,26 @@ fn links_of_documents_and_messages_lead_to_existing_pages() {
     }
     assert!(broken.is_empty(), "{broken:#?}");
 }
+
+#[test]
+fn the_two_commands_of_the_readme_share_their_libraries() {
+    let libraries = |selection: &str| {
+        let mut cargo = std::process::Command::new(env!("CARGO"));
+        cargo.args([
+            "tree",
+            "--frozen",
+            "--features=wharf/try",
+            "--prefix=none",
+            "--format={p} {f}",
+            selection,
+        ]);
+        let tree = tests::cluster::output_of(cargo.current_dir(crates()));
+        assert_eq!(tree.code, 0, "{tree:#?}");
+        BTreeSet::from_iter(tree.stdout.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
+    };
+    let built_twice = &libraries("--edges=no-dev") - &libraries("--workspace");
+    assert!(
+        built_twice.is_empty(),
+        "add the features that tests give these to `try` of wharf: {built_twice:#?}"
+    );
+}
