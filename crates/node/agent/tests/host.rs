@@ -384,7 +384,7 @@ fn starts_and_removes_50_replicas_at_once(host: &TestHost) {
 
 fn loads_lists_and_removes_images(host: &TestHost) {
     let listed =
-        host.server.relay(Request::ListImages(v1::open::ListImages { all: false, create_demo: false }), &[]);
+        host.server.relay(Request::ListImages(v1::open::ListImages { all: false, stored_only: true }), &[]);
     assert!(
         matches!(&listed[..], [Frame::Images(list), Frame::End(_)] if list.images.len() == 1),
         "{listed:?}"
@@ -409,7 +409,7 @@ fn stop_on_exit_removes_everything(host: &TestHost) {
     host_support::wait_for_value("the image is removed", || {
         let listed = host
             .server
-            .relay(Request::ListImages(v1::open::ListImages { all: true, create_demo: false }), &[]);
+            .relay(Request::ListImages(v1::open::ListImages { all: true, stored_only: true }), &[]);
         matches!(&listed[..], [Frame::Images(list), _] if list.images.is_empty()).then_some(())
     });
     host.server.dispatch_full(vec![host.sleeper(ReplicaId(200), Desired::Running)]);

@@ -110,7 +110,7 @@ impl Control {
         self.view_with_agents(|_, _| true).await?;
         let node = request.node.as_deref();
         let wanted =
-            open::Request::ListImages(open::ListImages { all: true, create_demo: !request.stored_only });
+            open::Request::ListImages(open::ListImages { all: true, stored_only: request.stored_only });
         let found = self.ask(&self.relays.nodes(node)?, wanted).await?;
         let (view, may_read) = (self.event_loop.local_view(), request.visible_namespaces());
         let users = ImageServices::of(&view.state, may_read.as_ref());

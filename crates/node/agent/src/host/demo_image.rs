@@ -57,6 +57,11 @@ impl DemoImage {
             return Ok(false);
         }
         fs::write(&*stamp, build_of(&self.program)?)?;
+        // The image is stored packed and unpacked, and must not take the last space from running services.
+        let disk = rustix::fs::statvfs(stamp.as_path()).map_err(io::Error::from)?;
+        if disk.f_bavail * disk.f_frsize < 3 * fs::metadata(&self.program)?.len() {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
         import(store, self.program.clone(), &self.libraries).map(|()| true)
     }
 }

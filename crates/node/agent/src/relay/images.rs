@@ -48,19 +48,24 @@ pub(super) async fn list(
     stream: &mut RelayStream,
     events: &EventSender,
 ) -> Result<(), StreamError> {
-    if request.create_demo {
-        match host.blocking(|host| host.demo_image.create(&host.images)).await? {
-            Ok(true) => drop(events.send(LoopEvent::ImagesChanged)),
-            Ok(false) => {}
-            // Users need the list most when the disk is full.
-            Err(error) => tracing::error!(error = chain(&error), "cannot create the demo image"),
-        }
+    if !request.stored_only {
+        create_demo(host, events).await?;
     }
     let list = host.blocking(move |host| {
         let unnamed = if request.all { host.images.list_unnamed() } else { Vec::new() };
         host.images.list().map(|named| [named, unnamed].concat())
     });
     answer(host, stream, &list.await??).await
+}
+
+async fn create_demo(host: &Host, events: &EventSender) -> Result<(), StreamError> {
+    match host.blocking(|host| host.demo_image.create(&host.images)).await? {
+        Ok(true) => drop(events.send(LoopEvent::ImagesChanged)),
+        Ok(false) => {}
+        // Users need the list of images most when the disk is full.
+        Err(error) => tracing::error!(error = chain(&error), "cannot create the demo image"),
+    }
+    Ok(())
 }
 
 pub(super) async fn remove(
@@ -176,12 +181,18 @@ pub(super) async fn resolve(
     host: &Host,
     request: v1::open::ResolveImage,
     stream: &RelayStream,
+    events: &EventSender,
 ) -> Result<(), StreamError> {
     let login = request.login.map(credentials);
     let (digest, platforms) = match request.reference.parse() {
         Ok(Reference::Exact { digest, .. }) if request.with_platforms => {
             let platforms = pull::inspect(host, &request.reference, &digest, login, Store::platforms).await?;
             (Some(digest), platforms)
+        }
+        // An older leader takes it for the image of a registry until a node has it.
+        _ if model::DEMO_IMAGES.contains(&request.reference.as_str()) => {
+            create_demo(host, events).await?;
+            (host.images.resolve(&request.reference)?, BTreeSet::new())
         }
         _ => (host.puller.resolve(&request.reference, login).await?, BTreeSet::new()),
     };

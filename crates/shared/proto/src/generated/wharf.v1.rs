@@ -14115,9 +14115,9 @@ pub mod open {
         /// Includes images without a name.
         #[prost(bool, tag = "1")]
         pub all: bool,
-        /// Creates the demo image first, if the node lacks it. Agents that ignore this create it at their start.
+        /// Otherwise, a node that lacks the demo image creates it first.
         #[prost(bool, tag = "2")]
-        pub create_demo: bool,
+        pub stored_only: bool,
     }
     /// The agent sends one `images` frame with the removed images.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -162,8 +162,9 @@ impl Write for ChunkWriter {
     }
 }
 
+/// Returns the images of all nodes, which do not create the demo image for that.
 async fn listed(client: &mut Client) -> Result<Vec<v1::Image>, Failure> {
-    Ok(client.list_images(v1::ListImagesRequest::default()).await?.into_inner().images)
+    Ok(client.list_images(v1::ListImagesRequest { node: None, stored_only: true }).await?.into_inner().images)
 }
 
 async fn prune(
@@ -203,7 +204,7 @@ async fn prune(
 }
 
 async fn list(client: &mut Client, options: &ListOptions) -> Result<Code, Failure> {
-    let mut images = listed(client).await?;
+    let mut images = client.list_images(v1::ListImagesRequest::default()).await?.into_inner().images;
     options.sort(&mut images, views::image)?;
     if images.is_empty() && !options.output().is_data() {
         eprint("there are no images; push one with `wharf image push IMAGE`\n");

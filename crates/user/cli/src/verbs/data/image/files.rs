@@ -29,8 +29,7 @@ pub(super) async fn push_all(client: &Client, input: &Input) -> Result<(), Failu
         return Ok(());
     }
     nodes::wait_until_known(client).await?;
-    let request = proto::v1::ListImagesRequest { node: None, stored_only: true };
-    let known = client.clone().list_images(request).await?.into_inner().images;
+    let known = super::listed(&mut client.clone()).await?;
     missing.retain(|(reference, _)| known.iter().all(|image| image.reference != **reference));
     for (reference, files) in missing {
         let name = name_in_cluster(&input.namespace, reference)?;
