@@ -29,7 +29,7 @@ pub(crate) const TMPFS: &str = "/dev/shm";
 /// Disables all registries. Tests must only contact registries that they have started.
 pub const NO_REGISTRY: &str = "none";
 
-/// The time limit for starting a cluster, which includes building the demo image on a slow CI machine.
+/// The time limit for starting a cluster on a slow CI machine.
 const UP: Duration = Duration::from_secs(90);
 
 #[derive(Debug)]
@@ -43,6 +43,7 @@ pub struct Cluster {
     registries: String,
     /// The credential helpers of nodes, for `WHARF_REGISTRY_HELPERS`.
     pub registry_helpers: Option<String>,
+    demo_program: Option<PathBuf>,
     folder: TempDir,
     run: TempDir,
     before: leftovers::Host,
@@ -65,6 +66,11 @@ pub fn program() -> PathBuf {
         Some(path) => path.into(),
         None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(profile).join("wharf"),
     }
+}
+
+/// Returns the program for small demo images. Only `tests/prepare program` puts one beside the program under test.
+pub fn small_demo() -> Option<PathBuf> {
+    program().with_file_name("small-demo").canonicalize().ok()
 }
 
 impl Cluster {
@@ -92,6 +98,7 @@ impl Cluster {
             arguments: Vec::new(),
             registries: NO_REGISTRY.to_owned(),
             registry_helpers: None,
+            demo_program: small_demo(),
             folder,
             run,
             before,
@@ -99,6 +106,12 @@ impl Cluster {
         };
         cluster.set_arguments(arguments);
         cluster
+    }
+
+    /// Gives the demo image all commands of wharf, as users have it, beginning with the next start.
+    pub fn with_whole_demo_image(mut self) -> Cluster {
+        self.demo_program = None;
+        self
     }
 
     /// Starts `wharf dev` with the existing data.
@@ -124,7 +137,8 @@ impl Cluster {
     /// The environment variables of the daemons.
     pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
         let helpers = self.registry_helpers.clone().map(|helpers| ("WHARF_REGISTRY_HELPERS", helpers));
-        helpers.into_iter().chain([("WHARF_REGISTRIES", self.registries.clone())]).collect()
+        let demo = self.demo_program.as_ref().map(|path| ("WHARF_DEMO_PROGRAM", path.display().to_string()));
+        helpers.into_iter().chain(demo).chain([("WHARF_REGISTRIES", self.registries.clone())]).collect()
     }
 
     /// Allows nodes to pull only from this registry, beginning with the next start.

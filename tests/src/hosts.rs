@@ -111,7 +111,11 @@ impl Hosts {
 
     /// Starts `wharf dev --nodes`, for tests of that command, and for benchmarks, which have no private host.
     pub fn of_dev(count: u8) -> Hosts {
-        let mut hosts = Hosts { separate: Vec::new(), cluster: Cluster::prepare(&[]), count };
+        Hosts::of_prepared_dev(Cluster::prepare(&[]), count)
+    }
+
+    pub fn of_prepared_dev(cluster: Cluster, count: u8) -> Hosts {
+        let mut hosts = Hosts { separate: Vec::new(), cluster, count };
         hosts.resume_dev(count);
         hosts
     }

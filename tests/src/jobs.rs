@@ -10,6 +10,9 @@ use tempfile::TempDir;
 
 use crate::{busybox::busybox_archive, cli::Cli, cluster::CommandOutput, wait_for};
 
+/// The exit code of a deploy that has failed and has nothing to return to.
+pub const FAILED: i32 = 4;
+
 /// The general time limit, long enough for debug builds on a loaded machine.
 const SOON: Duration = Duration::from_secs(60);
 

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    cluster::{CommandOutput, NO_REGISTRY, TMPFS, kill_9, output_of, program, signal, take_host},
+    cluster::{CommandOutput, NO_REGISTRY, TMPFS, kill_9, output_of, program, signal, small_demo, take_host},
     leftovers, logs, wait_for,
 };
 
@@ -34,6 +34,8 @@ pub struct ProcessCluster {
     program: PathBuf,
     /// Hosts with another program.
     installed: BTreeMap<String, PathBuf>,
+    /// The program in the demo image of agents that start from now on. `None`: their own.
+    pub demo_program: Option<PathBuf>,
     folder: TempDir,
     before: leftovers::Host,
     _host: MutexGuard<'static, ()>,
@@ -56,8 +58,16 @@ impl ProcessCluster {
         let before = leftovers::Host::look();
         let server_args = server_args.iter().map(|&arg| arg.to_owned()).collect();
         let (running, installed) = (BTreeMap::new(), BTreeMap::new());
-        let mut cluster =
-            ProcessCluster { running, server_args, program, installed, folder, before, _host: host };
+        let mut cluster = ProcessCluster {
+            running,
+            server_args,
+            program,
+            installed,
+            demo_program: small_demo(),
+            folder,
+            before,
+            _host: host,
+        };
         cluster.init("server1");
         cluster
     }
@@ -84,13 +94,18 @@ impl ProcessCluster {
     pub fn of_program(program: PathBuf, servers: usize, agents: usize) -> ProcessCluster {
         let mut cluster = ProcessCluster::found_in(Path::new(TMPFS), program, &[]);
         cluster.add_servers(servers);
-        let token = cluster.token("agent", &[]);
-        for name in names("agent", 1, agents) {
-            cluster.join(&name, &token);
-            cluster.start(&name);
-        }
-        cluster.wait_for_nodes(agents);
+        cluster.add_agents(agents);
         cluster
+    }
+
+    /// Gives a cluster its first agents.
+    pub fn add_agents(&mut self, agents: usize) {
+        let token = self.token("agent", &[]);
+        for name in names("agent", 1, agents) {
+            self.join(&name, &token);
+            self.start(&name);
+        }
+        self.wait_for_nodes(agents);
     }
 
     /// Starts a cluster of servers without agents, whose data is on the disk of `parent`.
@@ -219,6 +234,7 @@ impl ProcessCluster {
         let log = log.expect("a log file");
         let mut command = Command::new(self.program(name));
         command.env("WHARF_REGISTRIES", NO_REGISTRY);
+        command.envs(self.demo_program.iter().map(|path| ("WHARF_DEMO_PROGRAM", path)));
         if name.starts_with("server") {
             command.arg("server").arg("--data").arg(self.path(name)).arg("--listen").arg(self.socket(name));
             command.args(&self.server_args);

@@ -379,5 +379,5 @@ impl Drop for Machine {
 pub fn find_program(name: &str) -> PathBuf {
     let folders = ["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(|folder| Path::new(folder).join(name));
     let found = folders.into_iter().find(|path| path.exists());
-    found.unwrap_or_else(|| panic!("{name} is not installed: tests/run installs what tests need"))
+    found.unwrap_or_else(|| panic!("{name} is not installed: tests/run full installs what tests need"))
 }

@@ -51,5 +51,5 @@ impl Architecture {
 /// Returns the path of a file that `tests/prepare` has made in `target`.
 pub fn prepared(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
-    path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}; tests/run makes it", path.display()))
+    path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}; tests/run full makes it", path.display()))
 }

@@ -12,7 +12,7 @@ use std::{
 use super::{Machine, Network, ScriptOutput};
 use crate::{registers::Servers, wait_for};
 
-/// The time limit for creating the cluster. Most of the time is needed for the demo image.
+/// The time limit for creating the cluster.
 const UP: Duration = Duration::from_secs(180);
 const SOON: Duration = Duration::from_secs(90);
 const DISK_MIB: u32 = 1024;

@@ -3,9 +3,7 @@
 use std::{fs, io::Read as _, process::Stdio, time::Duration};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
-use tests::{Cluster, wait_for};
-
-use crate::one_machine::images::start_with_busybox;
+use tests::{Cluster, images::start_with_busybox, wait_for};
 
 /// Writes a counter to four files in turn. Other files lie between them in an archive. Restored data is not changed.
 const MANIFEST: &str = "\

@@ -59,16 +59,24 @@ fn podman_exports_only_changed_layers() {
     check("podman", "");
 }
 
-#[test]
-fn buildah_exports_only_changed_layers() {
-    check("buildah", "");
-}
+mod full {
+    use super::*;
 
-#[test]
-fn docker_exports_only_changed_layers() {
-    check(
+    #[test]
+    fn buildah_exports_only_changed_layers() {
+        check("buildah", "");
+    }
+
+    mod needs_oracle {
+        use super::*;
+
+        #[test]
+        fn docker_exports_only_changed_layers() {
+            check(
         "docker",
         "dockerd --data-root /srv/docker --storage-driver vfs --bridge none --iptables=false >/srv/dockerd.log 2>&1 &
         until docker info >/dev/null 2>&1; do ((++n < 600)); sleep 0.2; done",
     );
+        }
+    }
 }

@@ -2,9 +2,13 @@
 
 use std::{ops::RangeInclusive, thread, time::Duration};
 
-use tests::{Cluster, cluster::CommandOutput, curl::Curl, http, in_network_of, wait_for};
-
-use crate::one_machine::{ONE, TWO};
+use tests::{
+    Cluster,
+    cluster::CommandOutput,
+    curl::Curl,
+    demo::{ONE, TWO},
+    http, in_network_of, wait_for,
+};
 
 const ROLLED_BACK: i32 = 3;
 const AWAITS_PROMOTION: i32 = 10;

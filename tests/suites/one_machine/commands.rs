@@ -5,9 +5,15 @@ use std::{
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
 };
 
-use tests::{Cluster, cluster::signal, http};
+use tests::{
+    Cluster,
+    cluster::signal,
+    demo::{ONE, TWO, hello},
+    http,
+    images::start_with_busybox,
+};
 
-use crate::one_machine::{ONE, TWO, hello, images::start_with_busybox, own_ports::forward};
+use crate::one_machine::own_ports::forward;
 
 #[test]
 fn a_service_is_changed_without_its_manifest() {

@@ -1,8 +1,7 @@
 //! No apply of a Compose project takes the data of a service away unnoticed.
 
 use std::fs;
-
-use crate::one_machine::images::start_with_busybox;
+use tests::images::start_with_busybox;
 
 const COMPOSE: &str = r#"
 name: shop

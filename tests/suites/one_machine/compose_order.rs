@@ -2,9 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use tests::{http, wait_for};
-
-use crate::one_machine::images::start_with_busybox;
+use tests::{http, images::start_with_busybox, wait_for};
 
 /// Each member is healthy only if it reaches the other one.
 const COMPOSE: &str = r#"

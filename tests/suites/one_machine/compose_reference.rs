@@ -11,30 +11,6 @@ fn compare(wharf: &Path, arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-#[test]
-#[ignore = "Debian 12 has no docker-compose of version 2 or later: tests/run long"]
-fn translations_equal_the_output_of_docker_compose() {
-    let wharf = tests::program();
-    for (arguments, projects) in [(&["fixtures/compose"][..], 3), (&["fixtures", "applications"], 1)] {
-        let (passes, output) = compare(&wharf, arguments);
-        let summary = format!("{projects} equal, 0 different, 0 refused, 0 unreadable\n");
-        assert!(passes && output.ends_with(&summary), "{output}");
-    }
-
-    // The comparison has to notice a wrong translation of each kind.
-    let folder = tempfile::tempdir().expect("a folder");
-    let wrong = folder.path().join("wharf");
-    let changes =
-        "s/application:3/a:4/; s/serve/s/; s/not.real/n/; s/9090/1/; s,/srv/other,/o,; s/dependsOn/d/";
-    fs::write(&wrong, format!("#!/bin/sh\n'{}' \"$@\" | sed '{changes}'\n", wharf.display()))
-        .expect("a script");
-    fs::set_permissions(&wrong, fs::Permissions::from_mode(0o755)).expect("an executable script");
-    let (passes, output) = compare(&wrong, &["fixtures/compose", "layers"]);
-    let subjects =
-        ["the image", "the command", "variable PASSWORD", "published ports", "path of /cache", "dependsOn"];
-    assert!(!passes && subjects.iter().all(|subject| output.contains(subject)), "{output}");
-}
-
 /// Returns the lines of Docker's help for a command.
 fn docker_help(verb: &[&str]) -> Vec<String> {
     let program = std::env::var("DOCKER_COMPOSE").unwrap_or_else(|_| "docker-compose".to_owned());
@@ -70,25 +46,62 @@ fn fault(words: &[&str], has_value: bool) -> Option<String> {
     (!is_right).then(|| format!("{}: {error}", words.join(" ")))
 }
 
-#[test]
-#[ignore = "Debian 12 has no docker-compose of version 2 or later: tests/run long"]
-fn each_command_and_option_of_docker_compose_is_accepted_or_refused_with_a_reason() {
-    let help = docker_help(&[]);
-    let listed = help
-        .iter()
-        .skip_while(|line| !line.ends_with("Commands:"))
-        .filter_map(|line| line.strip_prefix("  "));
-    let verbs =
-        Vec::from_iter(listed.filter_map(|line| line.split(' ').next()).filter(|verb| !verb.is_empty()));
-    let mut faults =
-        Vec::from_iter(options(&help).into_iter().map(|(option, has_value)| fault(&[option], has_value)));
-    for verb in &verbs {
-        faults.push(fault(&[verb], false));
-        let help = docker_help(&[verb]);
-        faults
-            .extend(options(&help).into_iter().map(|(option, has_value)| fault(&[verb, option], has_value)));
+mod needs_compose {
+    use super::*;
+
+    #[test]
+    #[ignore = "Debian 12 has no docker-compose of version 2 or later: tests/run long"]
+    fn translations_equal_the_output_of_docker_compose() {
+        let wharf = tests::program();
+        for (arguments, projects) in [(&["fixtures/compose"][..], 3), (&["fixtures", "applications"], 1)] {
+            let (passes, output) = compare(&wharf, arguments);
+            let summary = format!("{projects} equal, 0 different, 0 refused, 0 unreadable\n");
+            assert!(passes && output.ends_with(&summary), "{output}");
+        }
+
+        // The comparison has to notice a wrong translation of each kind.
+        let folder = tempfile::tempdir().expect("a folder");
+        let wrong = folder.path().join("wharf");
+        let changes =
+            "s/application:3/a:4/; s/serve/s/; s/not.real/n/; s/9090/1/; s,/srv/other,/o,; s/dependsOn/d/";
+        fs::write(&wrong, format!("#!/bin/sh\n'{}' \"$@\" | sed '{changes}'\n", wharf.display()))
+            .expect("a script");
+        fs::set_permissions(&wrong, fs::Permissions::from_mode(0o755)).expect("an executable script");
+        let (passes, output) = compare(&wrong, &["fixtures/compose", "layers"]);
+        let subjects = [
+            "the image",
+            "the command",
+            "variable PASSWORD",
+            "published ports",
+            "path of /cache",
+            "dependsOn",
+        ];
+        assert!(!passes && subjects.iter().all(|subject| output.contains(subject)), "{output}");
     }
-    assert!(verbs.len() > 30 && faults.len() > 300, "{verbs:?} have only {} words", faults.len());
-    assert!(fault(&["up", "--unheard-of"], false).is_some() && fault(&["up", "--detach"], true).is_some());
-    assert_eq!(Vec::from_iter(faults.into_iter().flatten()).join("\n"), "");
+
+    #[test]
+    #[ignore = "Debian 12 has no docker-compose of version 2 or later: tests/run long"]
+    fn each_command_and_option_of_docker_compose_is_accepted_or_refused_with_a_reason() {
+        let help = docker_help(&[]);
+        let listed = help
+            .iter()
+            .skip_while(|line| !line.ends_with("Commands:"))
+            .filter_map(|line| line.strip_prefix("  "));
+        let verbs =
+            Vec::from_iter(listed.filter_map(|line| line.split(' ').next()).filter(|verb| !verb.is_empty()));
+        let mut faults =
+            Vec::from_iter(options(&help).into_iter().map(|(option, has_value)| fault(&[option], has_value)));
+        for verb in &verbs {
+            faults.push(fault(&[verb], false));
+            let help = docker_help(&[verb]);
+            faults.extend(
+                options(&help).into_iter().map(|(option, has_value)| fault(&[verb, option], has_value)),
+            );
+        }
+        assert!(verbs.len() > 30 && faults.len() > 300, "{verbs:?} have only {} words", faults.len());
+        assert!(
+            fault(&["up", "--unheard-of"], false).is_some() && fault(&["up", "--detach"], true).is_some()
+        );
+        assert_eq!(Vec::from_iter(faults.into_iter().flatten()).join("\n"), "");
+    }
 }

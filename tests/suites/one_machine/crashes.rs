@@ -5,9 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tests::{Cluster, leftovers, wait_for};
-
-use crate::one_machine::{ONE, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, hello},
+    leftovers, wait_for,
+};
 
 #[test]
 fn restarted_agent_adopts_all_containers() {
@@ -27,7 +29,7 @@ fn restarted_agent_adopts_all_containers() {
 #[test]
 fn restarted_agent_keeps_its_address_on_a_host_without_a_network() {
     // The link of `tests/private-host`.
-    crate::one_machine::images::run("ip", &["link", "delete", "test0"]);
+    tests::images::run("ip", &["link", "delete", "test0"]);
     let cluster = Cluster::start();
     assert_eq!(cluster.apply("web", &hello(1, ONE, "", "")).code, 0);
     cluster.kill("agent");

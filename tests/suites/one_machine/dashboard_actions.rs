@@ -6,9 +6,15 @@
 use std::{process::Command, thread, time::Duration};
 
 use serde_json::{Value, json};
-use tests::{Cluster, cluster::output_of, curl::Response, dashboard::Dashboard, program, wait_for};
-
-use crate::one_machine::{ONE, TWO, images::start_with_busybox};
+use tests::{
+    Cluster,
+    cluster::output_of,
+    curl::Response,
+    dashboard::Dashboard,
+    demo::{ONE, TWO},
+    images::start_with_busybox,
+    program, wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(60);
 const NAMESPACES: [&str; 2] = ["page", "shell"];

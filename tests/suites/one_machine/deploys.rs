@@ -5,9 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tests::{Cluster, cluster::CommandOutput, wait_for};
-
-use crate::one_machine::images::{configured, start_with_busybox};
+use tests::{
+    Cluster,
+    cluster::CommandOutput,
+    images::{configured, start_with_busybox},
+    wait_for,
+};
 
 fn service(name: &str, image: &str, script: &str, changes: &str) -> String {
     format!(
@@ -53,40 +56,6 @@ fn deploy_fails_if_the_program_exits_soon_after_its_start() {
     let failed = apply(&cluster, &server("echo no DATABASE_URL; exit 0"));
     assert_eq!(failed.code, 3, "{failed:#?}");
     assert!(failed.stdout.contains("exited 0 before it was ready for 5s"), "{failed:#?}");
-    cluster.end();
-}
-
-#[test]
-fn first_deploy_waits_for_dependencies_and_reports_typos_immediately() {
-    let cluster = start_with_busybox();
-    // The web application exits until the database is initialized. They share a folder on the host.
-    let shared = cluster.folder().join("shared");
-    std::fs::create_dir(&shared).expect("a folder");
-    let mounts = format!("  mounts: [{{target: /shared, hostPath: {{path: {}}}}}]\n", shared.display());
-    let db = "sleep 4; echo > /shared/up; exec sleep 1000";
-    let web = "cat /shared/up || exit 1; exec sleep 1000";
-    let writes = mounts.replace("}}]", ", readOnly: false}}]");
-    let both = service("web", "box:1", web, &mounts) + &service("db", "box:1", db, &writes);
-    let began = Instant::now();
-    let applied = apply(&cluster, &both);
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    assert!(began.elapsed() < timing::promised(Duration::from_secs(25)), "it took {:?}", began.elapsed());
-
-    // With `dependsOn`, a service is not started before its dependency is ready.
-    let after = service("after", "box:1", "exec sleep 1000", "  dependsOn: [late]\n");
-    let late = service("late", "box:1", "exec sleep 1000", "");
-    let applied = apply(&cluster, &(after + &late));
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    let started =
-        |name: &str| cluster.replicas(name)[0]["timeline"]["started"].as_str().expect("its start").to_owned();
-    assert!(started("after") > started("late"), "{} {}", started("after"), started("late"));
-
-    let typo = service("typo", "box:1", "exec slep 1000", "");
-    let began = Instant::now();
-    let failed = apply(&cluster, &typo);
-    assert_eq!(failed.code, 4, "{failed:#?}");
-    assert!(began.elapsed() < timing::promised(Duration::from_secs(10)), "it took {:?}", began.elapsed());
-    assert!(failed.stdout.contains("slep: not found"), "{failed:#?}");
     cluster.end();
 }
 
@@ -160,4 +129,43 @@ fn stopping_many_replicas_needs_few_threads() {
     let most = cluster.daemons("agent").iter().map(threads).max();
     assert!(most.is_some_and(|most| (2..=40).contains(&most)), "{most:?} threads");
     cluster.end();
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn first_deploy_waits_for_dependencies_and_reports_typos_immediately() {
+        let cluster = start_with_busybox();
+        // The web application exits until the database is initialized. They share a folder on the host.
+        let shared = cluster.folder().join("shared");
+        std::fs::create_dir(&shared).expect("a folder");
+        let mounts = format!("  mounts: [{{target: /shared, hostPath: {{path: {}}}}}]\n", shared.display());
+        let db = "sleep 4; echo > /shared/up; exec sleep 1000";
+        let web = "cat /shared/up || exit 1; exec sleep 1000";
+        let writes = mounts.replace("}}]", ", readOnly: false}}]");
+        let both = service("web", "box:1", web, &mounts) + &service("db", "box:1", db, &writes);
+        let began = Instant::now();
+        let applied = apply(&cluster, &both);
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        assert!(began.elapsed() < timing::promised(Duration::from_secs(25)), "it took {:?}", began.elapsed());
+
+        // With `dependsOn`, a service is not started before its dependency is ready.
+        let after = service("after", "box:1", "exec sleep 1000", "  dependsOn: [late]\n");
+        let late = service("late", "box:1", "exec sleep 1000", "");
+        let applied = apply(&cluster, &(after + &late));
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        let started = |name: &str| {
+            cluster.replicas(name)[0]["timeline"]["started"].as_str().expect("its start").to_owned()
+        };
+        assert!(started("after") > started("late"), "{} {}", started("after"), started("late"));
+
+        let typo = service("typo", "box:1", "exec slep 1000", "");
+        let began = Instant::now();
+        let failed = apply(&cluster, &typo);
+        assert_eq!(failed.code, 4, "{failed:#?}");
+        assert!(began.elapsed() < timing::promised(Duration::from_secs(10)), "it took {:?}", began.elapsed());
+        assert!(failed.stdout.contains("slep: not found"), "{failed:#?}");
+        cluster.end();
+    }
 }

@@ -1,8 +1,9 @@
 //! User errors are reported with a helpful message and the documented exit code, and have no effect.
 
-use tests::Cluster;
-
-use crate::one_machine::{ONE, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, hello},
+};
 
 #[test]
 fn errors_name_the_object_the_reason_and_the_next_step() {

@@ -4,9 +4,12 @@ use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tests::{Cluster, cluster::kill_9, http, leftovers, wait_for};
-
-use crate::one_machine::{ONE, PORT, hello};
+use tests::{
+    Cluster,
+    cluster::kill_9,
+    demo::{ONE, PORT, hello},
+    http, leftovers, wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(20);
 

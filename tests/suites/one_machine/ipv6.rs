@@ -2,9 +2,11 @@
 
 use std::{fs, net::Ipv6Addr, time::Duration};
 
-use tests::{Cluster, http, wait_for};
-
-use crate::one_machine::{ONE, PORT, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, PORT, hello},
+    http, wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(20);
 

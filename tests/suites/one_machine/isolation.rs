@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use tests::{Cluster, http, wait_for};
-
-use crate::one_machine::{ONE, PORT, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, PORT, hello},
+    http, wait_for,
+};
 
 #[test]
 fn replicas_are_load_balanced_isolated_and_limited() {

@@ -6,9 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tests::{Cluster, cluster::signal, wait_for};
-
-use crate::one_machine::images::start_with_busybox;
+use tests::{Cluster, cluster::signal, images::start_with_busybox, wait_for};
 
 fn manifest(script: &str, changes: &str) -> String {
     format!(

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::{Cluster, wait_for};
-
-use crate::one_machine::{ONE, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, hello},
+    wait_for,
+};
 
 fn nodes(cluster: &Cluster) -> Vec<Value> {
     serde_json::from_str(&cluster.ok(&["get", "nodes", "-o", "json"])).expect("JSON of nodes")

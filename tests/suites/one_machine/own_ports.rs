@@ -7,9 +7,11 @@ use std::{
     time::Duration,
 };
 
-use tests::{Cluster, ProcessCluster, http, wait_for};
-
-use crate::one_machine::{ONE, PORT, hello};
+use tests::{
+    Cluster, ProcessCluster,
+    demo::{ONE, PORT, hello},
+    http, wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(60);
 

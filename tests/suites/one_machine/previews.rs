@@ -6,10 +6,9 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tests::{
     Cluster,
     cluster::{CommandOutput, output_of},
+    images::busybox_layout,
     wait_for,
 };
-
-use crate::one_machine::images::busybox_layout;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

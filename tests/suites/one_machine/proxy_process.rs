@@ -17,14 +17,13 @@ use tests::{
     cli::Cli,
     cluster::{kill_9, signal},
     curl::Curl,
+    demo::{ONE, hello},
     http, leftovers,
     load::Load,
     run_inside,
     shop::{Service, Shop},
     wait_for,
 };
-
-use crate::one_machine::{ONE, hello};
 
 const DEADLINE: Duration = Duration::from_secs(40);
 /// The host that [`http::get`] requests.

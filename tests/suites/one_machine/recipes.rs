@@ -208,13 +208,18 @@ fn keeps_the_authors_of_a_revision(cluster: &Cluster, provider: &Provider<'_>) {
     assert_eq!(authors(), ["ada"]);
 }
 
-#[test]
-fn actionlint_accepts_the_workflows_for_github() {
-    let mut shell = std::process::Command::new("sh");
-    shell.args([
-        "-c",
-        "PATH=$PWD/target/actionlint/bin:$PATH actionlint deploy/ci/github*.yml .github/workflows/*",
-    ]);
-    let output = tests::cluster::output_of(shell.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")));
-    assert_eq!(output.code, 0, "{output:#?}");
+mod full {
+    mod needs_actionlint {
+        #[test]
+        fn actionlint_accepts_the_workflows_for_github() {
+            let mut shell = std::process::Command::new("sh");
+            shell.args([
+                "-c",
+                "PATH=$PWD/target/actionlint/bin:$PATH actionlint deploy/ci/github*.yml .github/workflows/*",
+            ]);
+            let output =
+                tests::cluster::output_of(shell.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")));
+            assert_eq!(output.code, 0, "{output:#?}");
+        }
+    }
 }

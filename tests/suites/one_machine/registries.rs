@@ -7,10 +7,9 @@ use serde_json::json;
 use tests::{
     Cluster, Registry,
     cluster::{CommandOutput, output_of, output_with_stdin},
+    images::{busybox_layout, run},
     wait_for,
 };
-
-use crate::one_machine::images::{busybox_layout, run};
 
 fn apply(cluster: &Cluster, image: &str, changes: &str) -> CommandOutput {
     let manifest = format!(

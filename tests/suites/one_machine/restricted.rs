@@ -18,10 +18,10 @@ use tests::{
     busybox::{busybox_archive, busybox_service},
     cli::Cli,
     cluster::{CommandOutput, kill_9},
-    http, name_server, wait_for,
+    http,
+    images::run,
+    name_server, wait_for,
 };
-
-use crate::one_machine::images::run;
 
 /// An arbitrary link-local address, on a link of the private host that leads nowhere.
 const MOCK: &str = "169.254.77.77";

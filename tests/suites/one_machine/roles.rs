@@ -12,9 +12,9 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tests::{ProcessCluster, busybox::busybox_archive, cli::Cli, cluster::CommandOutput, wait_for};
-
-use crate::one_machine::images::run;
+use tests::{
+    ProcessCluster, busybox::busybox_archive, cli::Cli, cluster::CommandOutput, images::run, wait_for,
+};
 
 const MANUAL: &str = include_str!("../../../deploy/reference/security.md");
 /// An arbitrary link-local address, on a link of the private host that leads nowhere.

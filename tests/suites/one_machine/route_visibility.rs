@@ -3,9 +3,13 @@
 use std::{fs, process::Command, thread, time::Duration};
 
 use serde_json::Value;
-use tests::{Cluster, cluster::output_of, curl::Curl, wait_for};
-
-use crate::one_machine::{ONE, hello};
+use tests::{
+    Cluster,
+    cluster::output_of,
+    curl::Curl,
+    demo::{ONE, hello},
+    wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 

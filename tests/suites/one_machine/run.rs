@@ -16,11 +16,10 @@ use tests::{
     Cluster,
     busybox::busybox_service,
     cluster::{output_with_stdin, signal},
+    demo::ONE,
     jobs::{Jobs, expect},
     leftovers, wait_for,
 };
-
-use crate::one_machine::ONE;
 
 const SOON: Duration = Duration::from_secs(60);
 const NOT_RUN: i32 = 125;

@@ -2,9 +2,11 @@
 
 use std::{fs, time::Duration};
 
-use tests::{Cluster, leftovers, wait_for};
-
-use crate::one_machine::images::{load_busybox, run};
+use tests::{
+    Cluster,
+    images::{load_busybox, run},
+    leftovers, wait_for,
+};
 
 fn sh(cluster: &Cluster, script: &str) -> String {
     cluster.ok(&["exec", "box", "--", "/bin/sh", "-c", script]).trim().to_owned()
@@ -195,30 +197,38 @@ spec:
     cluster.end();
 }
 
-#[test]
-fn debian_system_from_debootstrap_runs() {
-    let cluster = Cluster::start();
-    // The result of `tests/prepare debian`.
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
-    let layout = cluster.folder().join("debian-layout");
-    let layout = layout.to_str().expect("UTF-8");
-    let image = format!("{layout}:latest");
-    run("umoci", &["init", "--layout", layout]);
-    run("umoci", &["new", "--image", &image]);
-    run("umoci", &["insert", "--image", &image, root, "/"]);
-    run("umoci", &["config", "--image", &image, "--config.cmd", "sleep", "--config.cmd", "1000"]);
-    cluster.ok(&["image", "load", layout, "--name", "debian:test"]);
-    let manifest = "\
+mod full {
+    use super::*;
+
+    mod needs_debian {
+        use super::*;
+
+        #[test]
+        fn debian_system_from_debootstrap_runs() {
+            let cluster = Cluster::start();
+            // The result of `tests/prepare debian`.
+            let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
+            let layout = cluster.folder().join("debian-layout");
+            let layout = layout.to_str().expect("UTF-8");
+            let image = format!("{layout}:latest");
+            run("umoci", &["init", "--layout", layout]);
+            run("umoci", &["new", "--image", &image]);
+            run("umoci", &["insert", "--image", &image, root, "/"]);
+            run("umoci", &["config", "--image", &image, "--config.cmd", "sleep", "--config.cmd", "1000"]);
+            cluster.ok(&["image", "load", layout, "--name", "debian:test"]);
+            let manifest = "\
 apiVersion: wharf/v1
 kind: Service
 metadata: {name: box}
 spec: {image: 'debian:test', stopGrace: 1s}
 ";
-    let applied = cluster.apply("box", manifest);
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    assert_eq!(
-        sh(&cluster, "dpkg --version | head -1 | cut -c1-6; . /etc/os-release; echo $ID"),
-        "Debian\ndebian"
-    );
-    cluster.end();
+            let applied = cluster.apply("box", manifest);
+            assert_eq!(applied.code, 0, "{applied:#?}");
+            assert_eq!(
+                sh(&cluster, "dpkg --version | head -1 | cut -c1-6; . /etc/os-release; echo $ID"),
+                "Debian\ndebian"
+            );
+            cluster.end();
+        }
+    }
 }

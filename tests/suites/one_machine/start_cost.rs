@@ -12,9 +12,7 @@ use std::{
 };
 
 use rustix::process::Signal;
-use tests::{Cluster, cluster::signal, leftovers::processes, wait_for};
-
-use crate::one_machine::ONE;
+use tests::{Cluster, cluster::signal, demo::ONE, leftovers::processes, wait_for};
 
 /// Calls whose number depends on the timing of threads.
 const UNSTEADY: &str = "!futex,epoll_wait,epoll_pwait,madvise,sched_yield,clock_nanosleep";
@@ -117,20 +115,6 @@ fn cost_of_one_more(cluster: &Cluster, running: usize) -> Cost {
     LIMITS.map(|(name, _)| (name, costs.iter().map(|cost| cost[name]).min().unwrap_or_default())).into()
 }
 
-#[test]
-fn start_of_a_replica_stays_within_its_limits_also_beside_many_others() {
-    let cluster = Cluster::start();
-    for running in [1, 40] {
-        let cost = cost_of_one_more(&cluster, running);
-        println!("beside {running} replicas: {cost:?}");
-        // The agent measures the files of each running replica from time to time, which adds to the total.
-        for (name, limit) in LIMITS.into_iter().filter(|(name, _)| running == 1 || *name != "system calls") {
-            assert!((1..=limit).contains(&cost[name]), "{name} beside {running} replicas: {cost:?}");
-        }
-    }
-    cluster.end();
-}
-
 /// Returns how often the thread of the server's event loop has gone to sleep.
 fn sleeps_of_event_loop(cluster: &Cluster) -> u64 {
     let threads =
@@ -142,16 +126,42 @@ fn sleeps_of_event_loop(cluster: &Cluster) -> u64 {
     count.and_then(|count| count.trim().parse().ok()).expect("a number")
 }
 
-#[test]
-fn server_does_not_poll_for_the_timers_of_a_rollout() {
-    let cluster = Cluster::start();
-    assert_eq!(cluster.apply("web", &manifest(4)).code, 0);
-    let (before, began) = (sleeps_of_event_loop(&cluster), Instant::now());
-    let update = manifest(4).replace("64Mi", "65Mi").replace("minReady: 0s", "minReady: 250ms, maxSurge: 1");
-    assert_eq!(cluster.apply("web", &update).code, 0);
-    // Ten ticks per second, and some messages for each replica. Polling until the next tick takes up to a thousand.
-    let (sleeps, limit) = (sleeps_of_event_loop(&cluster) - before, 400 + 20 * began.elapsed().as_secs());
-    assert!(sleeps < limit, "{sleeps} sleeps");
-    println!("{sleeps} sleeps");
-    cluster.end();
+mod full {
+    use super::*;
+
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn start_of_a_replica_stays_within_its_limits_also_beside_many_others() {
+            let cluster = Cluster::start();
+            for running in [1, 40] {
+                let cost = cost_of_one_more(&cluster, running);
+                println!("beside {running} replicas: {cost:?}");
+                // The agent measures the files of each running replica from time to time, which adds to the total.
+                for (name, limit) in
+                    LIMITS.into_iter().filter(|(name, _)| running == 1 || *name != "system calls")
+                {
+                    assert!((1..=limit).contains(&cost[name]), "{name} beside {running} replicas: {cost:?}");
+                }
+            }
+            cluster.end();
+        }
+
+        #[test]
+        fn server_does_not_poll_for_the_timers_of_a_rollout() {
+            let cluster = Cluster::start();
+            assert_eq!(cluster.apply("web", &manifest(4)).code, 0);
+            let (before, began) = (sleeps_of_event_loop(&cluster), Instant::now());
+            let update =
+                manifest(4).replace("64Mi", "65Mi").replace("minReady: 0s", "minReady: 250ms, maxSurge: 1");
+            assert_eq!(cluster.apply("web", &update).code, 0);
+            // Ten ticks per second, and some messages for each replica. Polling until the next tick takes up to a thousand.
+            let (sleeps, limit) =
+                (sleeps_of_event_loop(&cluster) - before, 400 + 20 * began.elapsed().as_secs());
+            assert!(sleeps < limit, "{sleeps} sleeps");
+            println!("{sleeps} sleeps");
+            cluster.end();
+        }
+    }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use tests::wait_for;
-
-use crate::one_machine::images::{configured, start_with_busybox};
+use tests::{
+    images::{configured, start_with_busybox},
+    wait_for,
+};
 
 const SERVICE: &str = "\
 apiVersion: wharf/v1

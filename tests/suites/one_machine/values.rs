@@ -9,10 +9,9 @@ use std::{
 use tests::{
     Cluster,
     cluster::{CommandOutput, output_of, output_with_stdin},
+    images::load_busybox,
     leftovers,
 };
-
-use crate::one_machine::images::load_busybox;
 
 const PASSWORD: &str = "correct-horse-battery-staple";
 

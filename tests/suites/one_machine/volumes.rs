@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use tests::{cluster::kill_9, wait_for};
-
-use crate::one_machine::images::{configured, start_with_busybox};
+use tests::{
+    cluster::kill_9,
+    images::{configured, start_with_busybox},
+    wait_for,
+};
 
 const SERVICE: &str = "\
 apiVersion: wharf/v1

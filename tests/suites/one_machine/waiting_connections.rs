@@ -2,9 +2,11 @@
 
 use std::{net::Ipv4Addr, thread, time::Duration};
 
-use tests::{Cluster, http, in_network_of};
-
-use crate::one_machine::{ONE, PORT, TWO, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, PORT, TWO, hello},
+    http, in_network_of,
+};
 
 const CALLER: &str = "apiVersion: wharf/v1\nkind: Service\nmetadata: {name: caller}\n\
                       spec: {image: 'wharf.local/hello:1', update: {minReady: 0s}}\n";

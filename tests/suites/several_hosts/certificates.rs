@@ -89,54 +89,58 @@ fn each_host_answers_both_challenges_and_no_key_is_shown() {
     hosts.end();
 }
 
-#[test]
-fn the_next_leader_continues_the_order_of_a_killed_one() {
-    let (pebble, hosts) = start(3);
-    for (round, (name, step)) in [("early", READ_CHALLENGES), ("late", READY)].into_iter().enumerate() {
-        hosts.wait_until_all_answer();
-        let leader = hosts.leader();
-        let other = leader % 3 + 1;
-        let (server, agent, steps) = (hosts.server(leader), hosts.agent(other), pebble.count(step));
-        pebble.point(&format!("{name}.example.com"), hosts.address(other));
-        let file = hosts.cluster.folder().join("service.yaml");
-        fs::write(&file, manifest(name)).expect("a file");
-        // The order cannot go on while one proxy lacks its challenge.
-        if step == READ_CHALLENGES {
-            signal(agent, Signal::STOP);
+mod full {
+    use super::*;
+
+    #[test]
+    fn the_next_leader_continues_the_order_of_a_killed_one() {
+        let (pebble, hosts) = start(3);
+        for (round, (name, step)) in [("early", READ_CHALLENGES), ("late", READY)].into_iter().enumerate() {
+            hosts.wait_until_all_answer();
+            let leader = hosts.leader();
+            let other = leader % 3 + 1;
+            let (server, agent, steps) = (hosts.server(leader), hosts.agent(other), pebble.count(step));
+            pebble.point(&format!("{name}.example.com"), hosts.address(other));
+            let file = hosts.cluster.folder().join("service.yaml");
+            fs::write(&file, manifest(name)).expect("a file");
+            // The order cannot go on while one proxy lacks its challenge.
+            if step == READ_CHALLENGES {
+                signal(agent, Signal::STOP);
+            }
+            hosts.cluster.ok(&["apply", "-f", &file.to_string_lossy()]);
+            wait_closely_for(step, SOON, || if pebble.count(step) > steps { Ok(()) } else { Err(steps) });
+            kill_9(server);
+            assert!(step == READY || pebble.count(READY) == 0);
+            signal(agent, Signal::CONT);
+            hosts.wait_until_all_answer();
+            expect_https_on_all_hosts(&pebble, &hosts, name);
+            assert_eq!([ORDERED, "Issued certificate"].map(|text| pebble.count(text)), [round + 1; 2]);
         }
-        hosts.cluster.ok(&["apply", "-f", &file.to_string_lossy()]);
-        wait_closely_for(step, SOON, || if pebble.count(step) > steps { Ok(()) } else { Err(steps) });
-        kill_9(server);
-        assert!(step == READY || pebble.count(READY) == 0);
-        signal(agent, Signal::CONT);
-        hosts.wait_until_all_answer();
-        expect_https_on_all_hosts(&pebble, &hosts, name);
-        assert_eq!([ORDERED, "Issued certificate"].map(|text| pebble.count(text)), [round + 1; 2]);
+        hosts.end();
     }
-    hosts.end();
-}
 
-#[test]
-fn a_name_that_points_elsewhere_is_explained_and_ordered_again_after_its_repair() {
-    let (pebble, hosts) = start(2);
-    pebble.point("shop.example.com", acme::ADDRESS.into());
-    let applied = deploy(&hosts, "shop");
-    let nodes = format!("{}, {}", hosts.address(1), hosts.address(2));
-    let reason = format!("shop.example.com resolves to {}; the nodes have {nodes}", acme::ADDRESS);
-    assert!(
-        applied.code != 0 && (applied.stdout.clone() + &applied.stderr).contains(&reason),
-        "{applied:#?}"
-    );
-    assert_eq!(pebble.count(ORDERED), 2);
+    #[test]
+    fn a_name_that_points_elsewhere_is_explained_and_ordered_again_after_its_repair() {
+        let (pebble, hosts) = start(2);
+        pebble.point("shop.example.com", acme::ADDRESS.into());
+        let applied = deploy(&hosts, "shop");
+        let nodes = format!("{}, {}", hosts.address(1), hosts.address(2));
+        let reason = format!("shop.example.com resolves to {}; the nodes have {nodes}", acme::ADDRESS);
+        assert!(
+            applied.code != 0 && (applied.stdout.clone() + &applied.stderr).contains(&reason),
+            "{applied:#?}"
+        );
+        assert_eq!(pebble.count(ORDERED), 2);
 
-    // The backoff alone would take two minutes.
-    pebble.point("shop.example.com", hosts.address(2));
-    wait_for("the certificate", SOON, || {
-        let routes: Value =
-            serde_json::from_str(&hosts.cluster.ok(&["get", "routes", "-o", "json"])).expect("JSON");
-        if routes[0]["certificate"]["state"] == "valid" { Ok(()) } else { Err(routes) }
-    });
-    expect_https_on_all_hosts(&pebble, &hosts, "shop");
-    assert_eq!(pebble.count(ORDERED), 3);
-    hosts.end();
+        // The backoff alone would take two minutes.
+        pebble.point("shop.example.com", hosts.address(2));
+        wait_for("the certificate", SOON, || {
+            let routes: Value =
+                serde_json::from_str(&hosts.cluster.ok(&["get", "routes", "-o", "json"])).expect("JSON");
+            if routes[0]["certificate"]["state"] == "valid" { Ok(()) } else { Err(routes) }
+        });
+        expect_https_on_all_hosts(&pebble, &hosts, "shop");
+        assert_eq!(pebble.count(ORDERED), 3);
+        hosts.end();
+    }
 }

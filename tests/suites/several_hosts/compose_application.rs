@@ -141,49 +141,6 @@ fn compose_file_runs_unchanged_on_three_hosts() {
     shop.hosts.end();
 }
 
-#[test]
-#[ignore = "its packages and images take three minutes: tests/run long"]
-fn three_new_hosts_bring_the_application_back_from_minio() {
-    let mut shop = Shop::deploy();
-    let bucket = storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000)));
-    let backup = |verb: &str| {
-        format!("{} wharf backup {verb} {}/wharf --key $TMPDIR/key", storage::credentials(), bucket.url())
-    };
-    let authority = shop.project.folder().join("../ca.pem");
-    std::fs::write(&authority, shop.ok(&["proxy", "ca"])).expect("a file");
-    let payments = Payments::start(SocketAddr::new(shop.hosts.address(1), PORT), Pace::FAST);
-    let failed = payments.during("the first backup", || drop(shop.hosts.host(1).sh(&backup("setup"))));
-    assert!(failed.is_empty(), "{failed:#?}");
-    let acknowledged = payments.end();
-    shop.upload("first");
-    shop.ok(&["backup", "now"]);
-
-    for lost in 1..=3 {
-        shop.hosts.host(lost).lose_power();
-        shop.hosts.boot_next();
-    }
-    let first = shop.hosts.host(4);
-    first.found_cluster();
-    for (host, role) in [(5, "server"), (5, "agent"), (6, "server"), (6, "agent")] {
-        let token = first.ok(&["cluster", "token", "create", "--role", role]);
-        shop.hosts.host(host).ok(&["join", "--token", token.trim(), "10.77.0.14:7400"]);
-        shop.hosts.host(host).start(role);
-    }
-    first.wait_for_nodes(3);
-    print!("{}", first.sh(&backup("recover-cluster --yes")));
-    wait_for("the application", 3 * SOON, || {
-        get_at([10, 77, 0, 14].into(), PORT, "/").map_err(|_| first.sh("wharf status; wharf get services -A"))
-    });
-    let get = |host, path| {
-        Curl::at([10, 77, 0, host].into(), &authority).get(&format!("{URL}{path}")).expect(200).to_owned()
-    };
-    acknowledged.verify(&get(14, "/paid"));
-    (14..=16).for_each(|host| assert_eq!(get(host, "/uploads/first"), "hello"));
-    first.ok(&["backup", "now"]);
-    first.ok(&["status"]);
-    shop.hosts.end();
-}
-
 /// The password is not part of a service, and nginx has no network in common with the database.
 fn check_isolation(shop: &Shop) {
     let services = shop.ok(&["get", "services", "-n", "shop", "-o", "json"]);
@@ -195,4 +152,52 @@ fn check_isolation(shop: &Shop) {
     };
     assert!(reaches("worker", "postgres/5432") && reaches("worker", "order_queue/6379"));
     assert!(reaches("nginx", "web/8000") && !reaches("nginx", "postgres/5432"));
+}
+
+mod needs_backups {
+    use super::*;
+
+    #[test]
+    #[ignore = "its packages and images take three minutes: tests/run long"]
+    fn three_new_hosts_bring_the_application_back_from_minio() {
+        let mut shop = Shop::deploy();
+        let bucket = storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000)));
+        let backup = |verb: &str| {
+            format!("{} wharf backup {verb} {}/wharf --key $TMPDIR/key", storage::credentials(), bucket.url())
+        };
+        let authority = shop.project.folder().join("../ca.pem");
+        std::fs::write(&authority, shop.ok(&["proxy", "ca"])).expect("a file");
+        let payments = Payments::start(SocketAddr::new(shop.hosts.address(1), PORT), Pace::FAST);
+        let failed = payments.during("the first backup", || drop(shop.hosts.host(1).sh(&backup("setup"))));
+        assert!(failed.is_empty(), "{failed:#?}");
+        let acknowledged = payments.end();
+        shop.upload("first");
+        shop.ok(&["backup", "now"]);
+
+        for lost in 1..=3 {
+            shop.hosts.host(lost).lose_power();
+            shop.hosts.boot_next();
+        }
+        let first = shop.hosts.host(4);
+        first.found_cluster();
+        for (host, role) in [(5, "server"), (5, "agent"), (6, "server"), (6, "agent")] {
+            let token = first.ok(&["cluster", "token", "create", "--role", role]);
+            shop.hosts.host(host).ok(&["join", "--token", token.trim(), "10.77.0.14:7400"]);
+            shop.hosts.host(host).start(role);
+        }
+        first.wait_for_nodes(3);
+        print!("{}", first.sh(&backup("recover-cluster --yes")));
+        wait_for("the application", 3 * SOON, || {
+            get_at([10, 77, 0, 14].into(), PORT, "/")
+                .map_err(|_| first.sh("wharf status; wharf get services -A"))
+        });
+        let get = |host, path| {
+            Curl::at([10, 77, 0, host].into(), &authority).get(&format!("{URL}{path}")).expect(200).to_owned()
+        };
+        acknowledged.verify(&get(14, "/paid"));
+        (14..=16).for_each(|host| assert_eq!(get(host, "/uploads/first"), "hello"));
+        first.ok(&["backup", "now"]);
+        first.ok(&["status"]);
+        shop.hosts.end();
+    }
 }

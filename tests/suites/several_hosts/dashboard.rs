@@ -15,7 +15,7 @@ const FIRST_PAGE_MAX_BYTES: usize = 150_000;
 
 /// Runs a script against three new hosts. `tests/scenarios/browser/cluster.js` reads the variables.
 fn browse(script: &mut Command) {
-    let hosts = Hosts::start(3);
+    let hosts = Hosts::start_prepared(Cluster::prepare(&[]).with_whole_demo_image(), 3);
     dashboard::push_busybox(&hosts.cluster);
     let token = hosts.cluster.ok(&["token", "create", "operator", "--role", "admin"]);
     let ui = Dashboard::with_token(token.trim());
@@ -29,18 +29,6 @@ fn browse(script: &mut Command) {
     dashboard::run(script.env("WHARF_TOKEN", token.trim()));
     drop(ui);
     hosts.end();
-}
-
-#[test]
-fn chromium_follows_deploys_failures_and_roles() {
-    browse(script("acceptance.js").args(timing::checks_promises().then_some("--timed")));
-}
-
-#[test]
-#[ignore = "checks each page twelve times: tests/run long"]
-fn chromium_takes_screenshots_of_all_pages_and_finds_no_violations() {
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
-    browse(script("screenshots.js").arg(std::env::var_os("SCREENSHOTS").unwrap_or(usual.into())));
 }
 
 /// Returns the body at an address, without compression.
@@ -77,4 +65,24 @@ fn the_first_page_stays_small_with_a_thousand_services() {
     assert!(bytes < FIRST_PAGE_MAX_BYTES, "{bytes} bytes, of which {} are the page", page.len());
     drop(ui);
     cluster.end();
+}
+
+mod needs_browser {
+    use super::*;
+
+    #[test]
+    #[ignore = "checks each page twelve times: tests/run long"]
+    fn chromium_takes_screenshots_of_all_pages_and_finds_no_violations() {
+        let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
+        browse(script("screenshots.js").arg(std::env::var_os("SCREENSHOTS").unwrap_or(usual.into())));
+    }
+
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn chromium_follows_deploys_failures_and_roles() {
+            browse(script("acceptance.js").args(timing::checks_promises().then_some("--timed")));
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use rustix::process::Signal;
 use tests::{
-    Hosts,
+    Cluster, Hosts,
     cli::Cli,
     cluster::{output_of, signal},
     curl::{Curl, Response},
@@ -58,7 +58,7 @@ fn check_sign_ins_during_failed_ones(visitor: &Visitor, valid: &str, revoked: &s
 
 #[test]
 fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() {
-    let hosts = Hosts::of_dev(3);
+    let hosts = Hosts::of_prepared_dev(Cluster::prepare(&[]).with_whole_demo_image(), 3);
     let (cluster, folder) = (&hosts.cluster, hosts.cluster.folder());
     let published = cluster.ok(&["ui", "publish", "dash.test", "--local-certificate"]);
     assert!(published.contains("https://dash.test"), "{published}");

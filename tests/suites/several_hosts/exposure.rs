@@ -192,12 +192,20 @@ fn run_script(name: &str) {
     assert!(status.expect("python3 is installed").success(), "{name} has failed");
 }
 
-#[test]
-fn real_traefik_refuses_no_request_that_wharf_passes() {
-    run_script("traefik");
-}
+mod full {
+    use super::*;
 
-#[test]
-fn real_oauth2_proxy_logs_in_for_one_project_and_for_several() {
-    run_script("oauth2_proxy");
+    mod needs_proxies {
+        use super::*;
+
+        #[test]
+        fn real_traefik_refuses_no_request_that_wharf_passes() {
+            run_script("traefik");
+        }
+
+        #[test]
+        fn real_oauth2_proxy_logs_in_for_one_project_and_for_several() {
+            run_script("oauth2_proxy");
+        }
+    }
 }

@@ -56,31 +56,36 @@ fn host_that_was_offline_copies_an_image_from_other_hosts() {
     hosts.end();
 }
 
-#[test]
-fn image_of_a_running_revision_is_copied_between_hosts_after_its_login_has_expired() {
-    let (hosts, registry) = Registry::start_with_hosts(3);
-    let archive = hosts.cluster.folder().join("box.tar");
-    fs::write(&archive, busybox_archive()).expect("the archive");
-    let image = registry.push(&format!("docker-archive:{}", archive.display()), "box:1");
-    let applied =
-        hosts.cluster.apply("box", &SERVICE.replace("box:1", &image).replace("replicas: 3", "replicas: 1"));
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    registry.require_login("somebody", "else");
-    wait_for("a second copy", Duration::from_secs(60), || {
-        match crate::several_hosts::pushes::holders(&hosts, &image) {
-            holders if holders.len() == 2 => Ok(()),
-            holders => Err(holders),
-        }
-    });
+mod full {
+    use super::*;
 
-    // The remaining hosts are the one with the second copy, and one without the image.
-    let first = hosts.cluster.replicas("box")[0]["node"].as_str().expect("a node").to_owned();
-    hosts.cluster.ok(&["node", "drain", &first, "--wait"]);
-    hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
-    let holders = crate::several_hosts::pushes::holders(&hosts, &image);
-    assert_eq!(holders.iter().filter(|holder| **holder != first).count(), 2, "{holders:?}");
-    assert_eq!(registry.pulls(), 1);
-    drop(registry);
-    hosts.cluster.ok(&["delete", "box", "--wait"]);
-    hosts.end();
+    #[test]
+    fn image_of_a_running_revision_is_copied_between_hosts_after_its_login_has_expired() {
+        let (hosts, registry) = Registry::start_with_hosts(3);
+        let archive = hosts.cluster.folder().join("box.tar");
+        fs::write(&archive, busybox_archive()).expect("the archive");
+        let image = registry.push(&format!("docker-archive:{}", archive.display()), "box:1");
+        let applied = hosts
+            .cluster
+            .apply("box", &SERVICE.replace("box:1", &image).replace("replicas: 3", "replicas: 1"));
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        registry.require_login("somebody", "else");
+        wait_for("a second copy", Duration::from_secs(60), || {
+            match crate::several_hosts::pushes::holders(&hosts, &image) {
+                holders if holders.len() == 2 => Ok(()),
+                holders => Err(holders),
+            }
+        });
+
+        // The remaining hosts are the one with the second copy, and one without the image.
+        let first = hosts.cluster.replicas("box")[0]["node"].as_str().expect("a node").to_owned();
+        hosts.cluster.ok(&["node", "drain", &first, "--wait"]);
+        hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
+        let holders = crate::several_hosts::pushes::holders(&hosts, &image);
+        assert_eq!(holders.iter().filter(|holder| **holder != first).count(), 2, "{holders:?}");
+        assert_eq!(registry.pulls(), 1);
+        drop(registry);
+        hosts.cluster.ok(&["delete", "box", "--wait"]);
+        hosts.end();
+    }
 }

@@ -142,30 +142,35 @@ fn names_of_dual_stack_services_lead_to_replicas_over_ipv6() {
     hosts.end();
 }
 
-#[test]
-fn services_continue_when_a_host_disables_ipv6() {
-    let hosts = Hosts::start(2);
-    let applied = hosts.cluster.apply("web", &service("  dualStack: true\n"));
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    let before = hosts.cluster.pids("web");
-    hosts.run(2, "sysctl", &["-w", "net.ipv6.conf.all.disable_ipv6=1"]);
-    let replicas = wait_for("the replica on host 2 to lose its IPv6 address", SOON, || {
-        let replicas = hosts.cluster.replicas("web");
-        let has_lost_it =
-            replicas.iter().any(|replica| replica["ready"] == true && replica["ipv6Address"].is_null());
-        if has_lost_it { Ok(replicas) } else { Err(replicas) }
-    });
-    assert_eq!(hosts.cluster.pids("web"), before);
-    for (replica, pid) in replicas.iter().zip(before) {
-        let (option, has_record) = if replica["node"] == "host-1" { ("--ipv6", true) } else { ("", false) };
-        let get = format!("curl {option} --silent --show-error --max-time 5 http://web:{PORT}/");
-        wait_for("answers that avoid IPv6 on host 2", SOON, || {
-            let seen = run_inside(pid.into(), &format!("getent hosts web; {get}; {get}"));
-            let is_expected =
-                seen.starts_with("fd77:") == has_record && seen.matches("hello from").count() == 2;
-            if is_expected { Ok(()) } else { Err(seen) }
+mod full {
+    use super::*;
+
+    #[test]
+    fn services_continue_when_a_host_disables_ipv6() {
+        let hosts = Hosts::start(2);
+        let applied = hosts.cluster.apply("web", &service("  dualStack: true\n"));
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        let before = hosts.cluster.pids("web");
+        hosts.run(2, "sysctl", &["-w", "net.ipv6.conf.all.disable_ipv6=1"]);
+        let replicas = wait_for("the replica on host 2 to lose its IPv6 address", SOON, || {
+            let replicas = hosts.cluster.replicas("web");
+            let has_lost_it =
+                replicas.iter().any(|replica| replica["ready"] == true && replica["ipv6Address"].is_null());
+            if has_lost_it { Ok(replicas) } else { Err(replicas) }
         });
+        assert_eq!(hosts.cluster.pids("web"), before);
+        for (replica, pid) in replicas.iter().zip(before) {
+            let (option, has_record) =
+                if replica["node"] == "host-1" { ("--ipv6", true) } else { ("", false) };
+            let get = format!("curl {option} --silent --show-error --max-time 5 http://web:{PORT}/");
+            wait_for("answers that avoid IPv6 on host 2", SOON, || {
+                let seen = run_inside(pid.into(), &format!("getent hosts web; {get}; {get}"));
+                let is_expected =
+                    seen.starts_with("fd77:") == has_record && seen.matches("hello from").count() == 2;
+                if is_expected { Ok(()) } else { Err(seen) }
+            });
+        }
+        hosts.cluster.ok(&["scale", "web", "4", "--wait", "--timeout", "60s"]);
+        hosts.end();
     }
-    hosts.cluster.ok(&["scale", "web", "4", "--wait", "--timeout", "60s"]);
-    hosts.end();
 }

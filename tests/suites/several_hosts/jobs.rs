@@ -19,17 +19,6 @@ const RUNS: u64 = 200;
 /// The number of runs that start before the test collects their results. The cluster keeps ten.
 const BATCH: u64 = 8;
 
-#[test]
-fn runs_start_at_most_once_despite_faults_and_drains() {
-    let hosts = Hosts::start(3);
-    let jobs = Jobs::prepare(&hosts.cluster.socket());
-    only_deployers_of_the_namespace_start_and_cancel_runs(&jobs);
-    drain_lets_a_run_finish(&jobs);
-    result_is_unknown_until_the_lost_node_returns(&hosts, &jobs);
-    rows_match_the_reported_runs_while_daemons_are_killed(&hosts, &jobs);
-    hosts.end();
-}
-
 fn only_deployers_of_the_namespace_start_and_cancel_runs(jobs: &Jobs) {
     let token = |name, role, namespace| {
         Cli::with_token(
@@ -164,4 +153,19 @@ fn compare(reported: &BTreeMap<u64, Value>, rows: &[String]) {
         unknown <= RUNS / 8,
         "only an agent that dies during a start causes an unknown result: {unknown}"
     );
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn runs_start_at_most_once_despite_faults_and_drains() {
+        let hosts = Hosts::start(3);
+        let jobs = Jobs::prepare(&hosts.cluster.socket());
+        only_deployers_of_the_namespace_start_and_cancel_runs(&jobs);
+        drain_lets_a_run_finish(&jobs);
+        result_is_unknown_until_the_lost_node_returns(&hosts, &jobs);
+        rows_match_the_reported_runs_while_daemons_are_killed(&hosts, &jobs);
+        hosts.end();
+    }
 }

@@ -79,92 +79,96 @@ fn members_adopt_a_volume_are_restored_from_any_of_them_and_return_to_one_replic
     hosts.end();
 }
 
-#[test]
-fn members_survive_habits_of_compose_and_a_lost_host_without_backups() {
-    let hosts = Hosts::start(3);
-    let project = Project::on(hosts.host(1));
-    project.write(&MEMBERS.replace("['data:/data']", "[/data, 'data:/other']"));
-    project.ok("wharf up -d");
-    write(&project, 2, "two");
-    project.says("wharf up -d -V", 0, &["keeps its anonymous volumes"]);
-    project.says("wharf compose rm -fsv db; wharf up -d", 0, &["keeps its anonymous volumes"]);
-    members(&project, "join, join two, join");
-    project.says("wharf scale db 1", 1, &["no majority"]);
+mod full {
+    use super::*;
 
-    project.ok("mkdir /srv/files; touch /srv/files/row; wharf volume import single.1 /srv/files -n other --node host-3");
-    hosts.host(3).lose_power();
-    project.wait_for("wharf status", "wharf backup recover-host host-3");
-    project.says("wharf node rm host-3", 1, &["wharf backup recover-host host-3"]);
-    project.says("wharf backup recover-host host-3 --yes", 1, &["wharf volume rm other/single.1"]);
-    project.says(
-        "wharf volume rm other/single.1 || true; wharf backup recover-host host-3 --yes",
-        0,
-        &["begins empty"],
-    );
-    hosts.end();
-}
+    #[test]
+    fn members_survive_habits_of_compose_and_a_lost_host_without_backups() {
+        let hosts = Hosts::start(3);
+        let project = Project::on(hosts.host(1));
+        project.write(&MEMBERS.replace("['data:/data']", "[/data, 'data:/other']"));
+        project.ok("wharf up -d");
+        write(&project, 2, "two");
+        project.says("wharf up -d -V", 0, &["keeps its anonymous volumes"]);
+        project.says("wharf compose rm -fsv db; wharf up -d", 0, &["keeps its anonymous volumes"]);
+        members(&project, "join, join two, join");
+        project.says("wharf scale db 1", 1, &["no majority"]);
 
-#[test]
-fn members_survive_deletions_a_lost_host_and_a_lost_cluster() {
-    let mut hosts = Hosts::start(3);
-    let (project, group) = adopt(&hosts);
-    // The same replica starts again, as it would after the loss of its disk.
-    project.ok("wharf exec db.1 -- busybox rm /start; wharf compose restart db");
-    assert_eq!(members(&project, "join old, join, join"), group);
-    write(&project, 2, "two");
-    project.ok(&format!("wharf backup setup {DESTINATION}; wharf down; wharf up -d"));
-    assert_eq!(members(&project, "join old, join two, join"), group);
-    project.ok("wharf down -v; wharf up -d");
-    assert_ne!(members(&project, "first, join, join"), group);
-    project.ok("wharf volume adopt data.1");
-    assert_eq!(members(&project, "join old, join two, join"), group);
+        project.ok("mkdir /srv/files; touch /srv/files/row; wharf volume import single.1 /srv/files -n other --node host-3");
+        hosts.host(3).lose_power();
+        project.wait_for("wharf status", "wharf backup recover-host host-3");
+        project.says("wharf node rm host-3", 1, &["wharf backup recover-host host-3"]);
+        project.says("wharf backup recover-host host-3 --yes", 1, &["wharf volume rm other/single.1"]);
+        project.says(
+            "wharf volume rm other/single.1 || true; wharf backup recover-host host-3 --yes",
+            0,
+            &["begins empty"],
+        );
+        hosts.end();
+    }
 
-    hosts.host(3).lose_power();
-    project.wait_for("wharf status", "no other node can take it");
-    project.says("wharf backup recover-host host-3 --yes", 0, &["shop/data.1 begins empty"]);
-    hosts.boot_next();
-    let project = Project(hosts.host(1));
-    let token = project.ok("wharf cluster token create --role agent");
-    hosts.host(4).ok(&["join", "--token", token.trim(), tests::hosts::FIRST_SERVER]);
-    hosts.host(4).start("agent");
-    assert_eq!(members(&project, "join, join two, join"), group);
-    write(&project, 1, "cloned");
-    project.ok("cd /; wharf backup now");
+    #[test]
+    fn members_survive_deletions_a_lost_host_and_a_lost_cluster() {
+        let mut hosts = Hosts::start(3);
+        let (project, group) = adopt(&hosts);
+        // The same replica starts again, as it would after the loss of its disk.
+        project.ok("wharf exec db.1 -- busybox rm /start; wharf compose restart db");
+        assert_eq!(members(&project, "join old, join, join"), group);
+        write(&project, 2, "two");
+        project.ok(&format!("wharf backup setup {DESTINATION}; wharf down; wharf up -d"));
+        assert_eq!(members(&project, "join old, join two, join"), group);
+        project.ok("wharf down -v; wharf up -d");
+        assert_ne!(members(&project, "first, join, join"), group);
+        project.ok("wharf volume adopt data.1");
+        assert_eq!(members(&project, "join old, join two, join"), group);
 
-    hosts.boot_next();
-    hosts.host(5).sh("mkdir /srv/shop; wharf dev >/srv/log 2>&1 &");
-    hosts.host(5).wait_for_nodes(1);
-    let drill = Project(hosts.host(5));
-    drill.ok(&format!("wharf backup recover-cluster {DESTINATION} --yes --drill"));
-    assert_ne!(members(&drill, "restored cloned, join, join"), group);
-    hosts.host(5).lose_power();
-    hosts.end();
-}
+        hosts.host(3).lose_power();
+        project.wait_for("wharf status", "no other node can take it");
+        project.says("wharf backup recover-host host-3 --yes", 0, &["shop/data.1 begins empty"]);
+        hosts.boot_next();
+        let project = Project(hosts.host(1));
+        let token = project.ok("wharf cluster token create --role agent");
+        hosts.host(4).ok(&["join", "--token", token.trim(), tests::hosts::FIRST_SERVER]);
+        hosts.host(4).start("agent");
+        assert_eq!(members(&project, "join, join two, join"), group);
+        write(&project, 1, "cloned");
+        project.ok("cd /; wharf backup now");
 
-#[test]
-fn a_service_on_a_partitioned_host_stops_and_continues_elsewhere_with_its_backup() {
-    let hosts = Hosts::start(3);
-    let project = Project::on(hosts.host(1));
-    let settings = "0s}, onPartition: stop, nodeLoss: {recoverAfter: 1s}, backup: {exclude: [/cache]}}";
-    project.write(&PLAIN.replace("0s}}", settings).replace("'data:/data'", "'data:/data', /cache"));
-    project.ok("wharf node cordon host-1; wharf node cordon host-2; wharf up -d; mkdir $TMPDIR/backups");
-    project.ok("wharf node uncordon host-1; wharf node uncordon host-2");
-    write(&project, 1, "saved");
-    project.ok(&format!("wharf backup setup {DESTINATION}"));
-    write(&project, 1, "newer");
+        hosts.boot_next();
+        hosts.host(5).sh("mkdir /srv/shop; wharf dev >/srv/log 2>&1 &");
+        hosts.host(5).wait_for_nodes(1);
+        let drill = Project(hosts.host(5));
+        drill.ok(&format!("wharf backup recover-cluster {DESTINATION} --yes --drill"));
+        assert_ne!(members(&drill, "restored cloned, join, join"), group);
+        hosts.host(5).lose_power();
+        hosts.end();
+    }
 
-    hosts.cut(3, tests::hosts::Cut::Both);
-    project.wait_for("wharf status", "it was recovered from the backup of");
-    project.wait_for("wharf exec db -- cat /data/rows", "saved");
-    assert_eq!(project.ok("pgrep -cxf 'sleep 9999'"), "1\n");
-    project.says("wharf events", 0, &["with the backup of"]);
+    #[test]
+    fn a_service_on_a_partitioned_host_stops_and_continues_elsewhere_with_its_backup() {
+        let hosts = Hosts::start(3);
+        let project = Project::on(hosts.host(1));
+        let settings = "0s}, onPartition: stop, nodeLoss: {recoverAfter: 1s}, backup: {exclude: [/cache]}}";
+        project.write(&PLAIN.replace("0s}}", settings).replace("'data:/data'", "'data:/data', /cache"));
+        project.ok("wharf node cordon host-1; wharf node cordon host-2; wharf up -d; mkdir $TMPDIR/backups");
+        project.ok("wharf node uncordon host-1; wharf node uncordon host-2");
+        write(&project, 1, "saved");
+        project.ok(&format!("wharf backup setup {DESTINATION}"));
+        write(&project, 1, "newer");
 
-    hosts.reconnect(3);
-    project.wait_for("wharf status", "which is back");
-    assert_eq!(project.ok("wharf exec db -- cat /data/rows"), "saved\n");
-    project.ok(
+        hosts.cut(3, tests::hosts::Cut::Both);
+        project.wait_for("wharf status", "it was recovered from the backup of");
+        project.wait_for("wharf exec db -- cat /data/rows", "saved");
+        assert_eq!(project.ok("pgrep -cxf 'sleep 9999'"), "1\n");
+        project.says("wharf events", 0, &["with the backup of"]);
+
+        hosts.reconnect(3);
+        project.wait_for("wharf status", "which is back");
+        assert_eq!(project.ok("wharf exec db -- cat /data/rows"), "saved\n");
+        project.ok(
         "wharf volume adopt data --copy $(wharf volume describe data -o 'jsonpath={.earlierCopies[0].id}')",
     );
-    project.wait_for("wharf exec db -- cat /data/rows", "newer");
-    hosts.end();
+        project.wait_for("wharf exec db -- cat /data/rows", "newer");
+        hosts.end();
+    }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use serde_json::Value;
-use tests::{Hosts, cluster::output_of, wait_for};
+use tests::{Cluster, Hosts, cluster::output_of, wait_for};
 
 const PROMETHEUS: &str = "http://127.0.0.1:9090";
 
@@ -94,76 +94,6 @@ const CONDITIONAL_METRICS: [&str; 10] = [
 ];
 
 #[test]
-fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
-    // The fourth host has no server, so its metrics are requested through another one.
-    let hosts = Hosts::start(4);
-    let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    let job = "apiVersion: wharf/v1\nkind: Job\nmetadata: {name: report}\n\
-               spec: {image: 'wharf.local/hello:1', command: [/wharf, --version], schedule: '@yearly'}\n";
-    let applied = hosts.cluster.apply("report", job);
-    assert_eq!(applied.code, 0, "{applied:#?}");
-    hosts.cluster.ok(&["job", "run", "report", "--wait"]);
-    let [destination, key] =
-        ["backups", "key"].map(|it| hosts.cluster.folder().join(it).display().to_string());
-    fs::create_dir(&destination).expect("a folder");
-    hosts.cluster.ok(&["backup", "setup", &destination, "--key", &key]);
-    let prometheus = Prometheus::start(&hosts);
-    let up = wait_for("four hosts", Duration::from_secs(90), || {
-        let found = prometheus.query("up{job=\"wharf\"} == 1").unwrap_or_else(|error| vec![error.into()]);
-        if found.len() == 4 { Ok(found) } else { Err((found, hosts.cluster.log("prometheus.log"))) }
-    });
-    let names: BTreeSet<_> = up.iter().filter_map(|sample| sample["metric"]["instance"].as_str()).collect();
-    assert_eq!(names, BTreeSet::from(["host-1", "host-2", "host-3", "host-4"]));
-    // Each replica runs on one host, and only the leader reports services.
-    for (expression, expected) in [
-        ("count(wharf_container_cpu_seconds_total{service=\"hello\"})", "3"),
-        ("sum(wharf_service_replicas_available{service=\"hello\"})", "3"),
-        ("count(wharf_job_last_success_timestamp_seconds{service=\"report\"})", "1"),
-        ("sum(wharf_server_is_leader)", "1"),
-        ("count(wharf_agent_build_info)", "4"),
-        ("sum(wharf_node_ready)", "4"),
-    ] {
-        wait_for(expression, Duration::from_secs(30), || {
-            let found = prometheus.query(expression).unwrap_or_default();
-            if found.first().is_some_and(|sample| sample["value"][1] == expected) {
-                Ok(())
-            } else {
-                Err(found)
-            }
-        });
-    }
-
-    let alerts = fs::read_to_string(deployed("wharf-alerts.yml")).expect("the alerts");
-    let dashboard = fs::read_to_string(deployed("dashboard.json")).expect("the dashboard");
-    let used = metrics_in(&(alerts + &dashboard));
-    // A scrape that times out hides all metrics of its host until the next one.
-    wait_for("all metrics of the alerts and the dashboard", Duration::from_secs(30), || {
-        let there = prometheus.query("group by (__name__) ({__name__=~\"wharf_.*\"})").expect("names");
-        let there: BTreeSet<_> =
-            there.iter().filter_map(|sample| sample["metric"]["__name__"].as_str()).collect();
-        let missing: Vec<&String> = used
-            .iter()
-            .filter(|name| !there.contains(name.as_str()) && !CONDITIONAL_METRICS.contains(&name.as_str()))
-            .collect();
-        if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are not among {there:?}")) }
-    });
-
-    let dashboard: Value = serde_json::from_str(&dashboard).expect("JSON");
-    let panels = dashboard["panels"].as_array().expect("panels");
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
-    for target in targets {
-        let expression = target["expr"].as_str().expect("an expression");
-        let filled = expression.replace("$__rate_interval", "1m").replace("$namespace", ".*");
-        prometheus.query(&filled.replace("$service", ".*")).expect("an expression that can be evaluated");
-    }
-    let firing = prometheus.query("ALERTS{alertstate=\"firing\"}").expect("alerts");
-    assert_eq!(firing, Vec::<Value>::new(), "nothing is wrong");
-    drop(prometheus);
-    hosts.end();
-}
-
-#[test]
 fn metrics_are_well_formed_and_require_a_token() {
     let hosts = Hosts::start(2);
     let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
@@ -204,4 +134,81 @@ fn metrics_are_well_formed_and_require_a_token() {
         assert_eq!(checked.code, 0, "{checked:#?}");
     }
     hosts.end();
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
+        // The fourth host has no server, so its metrics are requested through another one.
+        let hosts = Hosts::start_prepared(Cluster::prepare(&[]).with_whole_demo_image(), 4);
+        let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        let job = "apiVersion: wharf/v1\nkind: Job\nmetadata: {name: report}\n\
+               spec: {image: 'wharf.local/hello:1', command: [/wharf, --version], schedule: '@yearly'}\n";
+        let applied = hosts.cluster.apply("report", job);
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        hosts.cluster.ok(&["job", "run", "report", "--wait"]);
+        let [destination, key] =
+            ["backups", "key"].map(|it| hosts.cluster.folder().join(it).display().to_string());
+        fs::create_dir(&destination).expect("a folder");
+        hosts.cluster.ok(&["backup", "setup", &destination, "--key", &key]);
+        let prometheus = Prometheus::start(&hosts);
+        let up = wait_for("four hosts", Duration::from_secs(90), || {
+            let found = prometheus.query("up{job=\"wharf\"} == 1").unwrap_or_else(|error| vec![error.into()]);
+            if found.len() == 4 { Ok(found) } else { Err((found, hosts.cluster.log("prometheus.log"))) }
+        });
+        let names: BTreeSet<_> =
+            up.iter().filter_map(|sample| sample["metric"]["instance"].as_str()).collect();
+        assert_eq!(names, BTreeSet::from(["host-1", "host-2", "host-3", "host-4"]));
+        // Each replica runs on one host, and only the leader reports services.
+        for (expression, expected) in [
+            ("count(wharf_container_cpu_seconds_total{service=\"hello\"})", "3"),
+            ("sum(wharf_service_replicas_available{service=\"hello\"})", "3"),
+            ("count(wharf_job_last_success_timestamp_seconds{service=\"report\"})", "1"),
+            ("sum(wharf_server_is_leader)", "1"),
+            ("count(wharf_agent_build_info)", "4"),
+            ("sum(wharf_node_ready)", "4"),
+        ] {
+            wait_for(expression, Duration::from_secs(30), || {
+                let found = prometheus.query(expression).unwrap_or_default();
+                if found.first().is_some_and(|sample| sample["value"][1] == expected) {
+                    Ok(())
+                } else {
+                    Err(found)
+                }
+            });
+        }
+
+        let alerts = fs::read_to_string(deployed("wharf-alerts.yml")).expect("the alerts");
+        let dashboard = fs::read_to_string(deployed("dashboard.json")).expect("the dashboard");
+        let used = metrics_in(&(alerts + &dashboard));
+        // A scrape that times out hides all metrics of its host until the next one.
+        wait_for("all metrics of the alerts and the dashboard", Duration::from_secs(30), || {
+            let there = prometheus.query("group by (__name__) ({__name__=~\"wharf_.*\"})").expect("names");
+            let there: BTreeSet<_> =
+                there.iter().filter_map(|sample| sample["metric"]["__name__"].as_str()).collect();
+            let missing: Vec<&String> = used
+                .iter()
+                .filter(|name| {
+                    !there.contains(name.as_str()) && !CONDITIONAL_METRICS.contains(&name.as_str())
+                })
+                .collect();
+            if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are not among {there:?}")) }
+        });
+
+        let dashboard: Value = serde_json::from_str(&dashboard).expect("JSON");
+        let panels = dashboard["panels"].as_array().expect("panels");
+        let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+        for target in targets {
+            let expression = target["expr"].as_str().expect("an expression");
+            let filled = expression.replace("$__rate_interval", "1m").replace("$namespace", ".*");
+            prometheus.query(&filled.replace("$service", ".*")).expect("an expression that can be evaluated");
+        }
+        let firing = prometheus.query("ALERTS{alertstate=\"firing\"}").expect("alerts");
+        assert_eq!(firing, Vec::<Value>::new(), "nothing is wrong");
+        drop(prometheus);
+        hosts.end();
+    }
 }

@@ -139,23 +139,27 @@ fn hosts_form_one_network_with_or_without_servers() {
     hosts.end();
 }
 
-#[test]
-fn rolling_update_loses_no_request_on_a_host_without_replicas() {
-    let hosts = Hosts::start(3);
-    assert_eq!(hosts.cluster.apply("web", &web(2, 1)).code, 0);
-    let used: Vec<u8> = replicas(&hosts).iter().map(|replica| replica.host).collect();
-    let without = hosts.all().find(|host| !used.contains(host)).expect("a host without a replica");
-    hosts.cluster.ok(&["node", "cordon", &format!("host-{without}")]);
-    answers(&hosts, without);
-    let load = Load::start_at(hosts.address(without), PORT, PER_SECOND);
-    for version in [2, 1, 2, 1, 2] {
-        let applied = hosts.cluster.apply("web", &web(2, version));
-        assert_eq!(applied.code, 0, "{applied:#?}");
+mod full {
+    use super::*;
+
+    #[test]
+    fn rolling_update_loses_no_request_on_a_host_without_replicas() {
+        let hosts = Hosts::start(3);
+        assert_eq!(hosts.cluster.apply("web", &web(2, 1)).code, 0);
+        let used: Vec<u8> = replicas(&hosts).iter().map(|replica| replica.host).collect();
+        let without = hosts.all().find(|host| !used.contains(host)).expect("a host without a replica");
+        hosts.cluster.ok(&["node", "cordon", &format!("host-{without}")]);
+        answers(&hosts, without);
+        let load = Load::start_at(hosts.address(without), PORT, PER_SECOND);
+        for version in [2, 1, 2, 1, 2] {
+            let applied = hosts.cluster.apply("web", &web(2, version));
+            assert_eq!(applied.code, 0, "{applied:#?}");
+        }
+        let tally = load.stop();
+        println!("{} answered in {:?}, by version {:?}", tally.answered, tally.lasted, tally.versions);
+        assert_eq!(tally.failed, Vec::<String>::new(), "{tally:#?}");
+        assert_eq!(tally.versions.len(), 2, "{tally:#?}");
+        assert!(replicas(&hosts).iter().all(|replica| replica.host != without), "it still has none");
+        hosts.end();
     }
-    let tally = load.stop();
-    println!("{} answered in {:?}, by version {:?}", tally.answered, tally.lasted, tally.versions);
-    assert_eq!(tally.failed, Vec::<String>::new(), "{tally:#?}");
-    assert_eq!(tally.versions.len(), 2, "{tally:#?}");
-    assert!(replicas(&hosts).iter().all(|replica| replica.host != without), "it still has none");
-    hosts.end();
 }

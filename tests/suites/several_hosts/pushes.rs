@@ -136,7 +136,8 @@ fn age_layers(hosts: &Hosts) -> BTreeMap<OsString, usize> {
 fn pushed_images_run_on_all_hosts_including_one_that_was_offline() {
     let hosts = Hosts::start(3);
     let job = Job::new(&hosts);
-    // These layers belong to the demo image, which every host has.
+    // These layers belong to the demo image, which every host creates for the list.
+    hosts.cluster.ok(&["image", "ls"]);
     let demo = age_layers(&hosts);
     // Every server accepts pushes, whether it is the leader or not.
     for (tool, host) in [("skopeo", 1), ("podman", 2)] {

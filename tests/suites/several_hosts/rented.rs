@@ -148,57 +148,6 @@ fn servers_swap_their_addresses() {
     hosts.end();
 }
 
-#[test]
-#[ignore = "its packages and images take three minutes: tests/run long"]
-fn outside_client_loses_no_payment_on_hosts_at_three_providers() {
-    let (hosts, project, entrance) =
-        (sites(3), compose::Project::copy(), SocketAddr::from(([198, 51, 100, 2], PORT)));
-    let ok = |line: &str| {
-        let mut command = hosts.cluster.command(&Vec::from_iter(line.split(' ')));
-        succeed(project.isolate_builders(command.current_dir(project.folder())))
-    };
-    let paid = || {
-        wait_for("the application", Duration::from_secs(600), || {
-            http::get_within(Pace::FAST.timeout, entrance, "/paid")
-        })
-    };
-    let move_database = |node| drop(ok(&format!("volume move postgres-data {node} -n shop --wait")));
-    succeed(
-        project
-            .isolate_builders(&mut Command::new("podman"))
-            .arg("import")
-            .arg(project.base_files())
-            .arg(BASE_IMAGE),
-    );
-    ok(&format!("image push -n shop {}", project.images().display()));
-    project.edit("compose.yaml", "retries: 30", "retries: 300");
-    // So that the database has to move there, away from its clients.
-    ok("node cordon host-3");
-    ok("up -d");
-    ok("node uncordon host-3");
-
-    let payments = Payments::start(entrance, Pace::FAST);
-    payments.during("a move of the database to the office", || move_database("host-3"));
-    project.edit(".env", "GREETING=hello", "GREETING=welcome");
-    let failed = payments.during("a rollout", || drop(ok("up -d")));
-    assert!(failed.is_empty(), "{failed:#?}");
-    payments.during("a new address of the router", || {
-        rented::on_router(&rented::office_at(33));
-        wait_for("the node", Duration::from_secs(120), || {
-            let node = ok("describe node host-3");
-            if node.contains("198.51.100.33") { Ok(paid()) } else { Err(node) }
-        });
-    });
-    payments.during("a power failure of all hosts", || {
-        hosts.all().for_each(|number| hosts.host(number).lose_power());
-        hosts.all().for_each(|number| hosts.host(number).boot());
-        paid();
-    });
-    assert!(ok("logs postgres -n shop").contains("ready to accept connections"));
-    payments.during("a move of the database to the cloud", || move_database("host-1"));
-    payments.end().verify(&paid());
-}
-
 /// Writes for ten minutes, and then compares the roles that the servers have logged.
 fn keeps_its_leader(hosts: &Hosts) {
     let changes =
@@ -218,19 +167,6 @@ fn keeps_its_leader(hosts: &Hosts) {
 
 #[test]
 #[ignore = "it takes ten minutes: tests/run long"]
-fn distant_servers_keep_their_leader_although_packets_are_lost() {
-    let hosts = Hosts::unjoined(3);
-    rented::wire(
-        &hosts,
-        &["10.77.0.11", "10.77.0.12", "10.77.0.13"].map(|address| (address, 1500)),
-        80.0,
-        1.0,
-    );
-    keeps_its_leader(&hosts.join());
-}
-
-#[test]
-#[ignore = "it takes ten minutes: tests/run long"]
 fn servers_keep_their_leader_on_saturated_hosts() {
     let hosts = Hosts::start(3);
     let shop = Project::on(hosts.host(1));
@@ -241,4 +177,76 @@ fn servers_keep_their_leader_on_saturated_hosts() {
     );
     shop.ok("wharf up -d");
     keeps_its_leader(&hosts);
+}
+
+mod needs_applications {
+    use super::*;
+
+    #[test]
+    #[ignore = "its packages and images take three minutes: tests/run long"]
+    fn outside_client_loses_no_payment_on_hosts_at_three_providers() {
+        let (hosts, project, entrance) =
+            (sites(3), compose::Project::copy(), SocketAddr::from(([198, 51, 100, 2], PORT)));
+        let ok = |line: &str| {
+            let mut command = hosts.cluster.command(&Vec::from_iter(line.split(' ')));
+            succeed(project.isolate_builders(command.current_dir(project.folder())))
+        };
+        let paid = || {
+            wait_for("the application", Duration::from_secs(600), || {
+                http::get_within(Pace::FAST.timeout, entrance, "/paid")
+            })
+        };
+        let move_database = |node| drop(ok(&format!("volume move postgres-data {node} -n shop --wait")));
+        succeed(
+            project
+                .isolate_builders(&mut Command::new("podman"))
+                .arg("import")
+                .arg(project.base_files())
+                .arg(BASE_IMAGE),
+        );
+        ok(&format!("image push -n shop {}", project.images().display()));
+        project.edit("compose.yaml", "retries: 30", "retries: 300");
+        // So that the database has to move there, away from its clients.
+        ok("node cordon host-3");
+        ok("up -d");
+        ok("node uncordon host-3");
+
+        let payments = Payments::start(entrance, Pace::FAST);
+        payments.during("a move of the database to the office", || move_database("host-3"));
+        project.edit(".env", "GREETING=hello", "GREETING=welcome");
+        let failed = payments.during("a rollout", || drop(ok("up -d")));
+        assert!(failed.is_empty(), "{failed:#?}");
+        payments.during("a new address of the router", || {
+            rented::on_router(&rented::office_at(33));
+            wait_for("the node", Duration::from_secs(120), || {
+                let node = ok("describe node host-3");
+                if node.contains("198.51.100.33") { Ok(paid()) } else { Err(node) }
+            });
+        });
+        payments.during("a power failure of all hosts", || {
+            hosts.all().for_each(|number| hosts.host(number).lose_power());
+            hosts.all().for_each(|number| hosts.host(number).boot());
+            paid();
+        });
+        assert!(ok("logs postgres -n shop").contains("ready to accept connections"));
+        payments.during("a move of the database to the cloud", || move_database("host-1"));
+        payments.end().verify(&paid());
+    }
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    #[ignore = "it takes ten minutes: tests/run long"]
+    fn distant_servers_keep_their_leader_although_packets_are_lost() {
+        let hosts = Hosts::unjoined(3);
+        rented::wire(
+            &hosts,
+            &["10.77.0.11", "10.77.0.12", "10.77.0.13"].map(|address| (address, 1500)),
+            80.0,
+            1.0,
+        );
+        keeps_its_leader(&hosts.join());
+    }
 }

@@ -66,21 +66,29 @@ fn two_commands_put_a_site_on_three_hosts_and_one_removes_a_host() {
     );
 }
 
-#[test]
-fn a_cluster_grows_although_each_step_is_interrupted() {
-    let (hosts, laptop) = rent(4);
-    (1..=2).for_each(|host| drop(hosts.host(host).sh("hostname debian; echo 127.0.1.1 debian >>/etc/hosts")));
-    assert!(laptop.complete("wharf host add root@10.77.0.11 ubuntu@10.77.0.12") >= 8);
-    laptop.says("wharf cluster status; wharf get nodes", 0, &["1, all reachable", "debian-2"]);
-    assert!(laptop.complete("wharf host add root@10.77.0.13") >= 5);
+mod full {
+    use super::*;
 
-    let token = laptop.ok("wharf cluster token create --role server 2>/dev/null");
-    let install =
-        format!(r#"echo '{{"Install": {{"program": "{}"}}}}' | wharf host step"#, tests::program().display());
-    let join = format!("wharf join --with-agent --token {} 10.77.0.11:7400", token.trim());
-    hosts.host(4).sh(&format!("set -e; PATH=/usr/local/bin:$PATH; {install}; {join}; {join}"));
-    hosts.host(4).wait_for_nodes(4);
-    laptop.ok("until wharf cluster status | grep '4, all reachable'; do ((++n < 60)); sleep 1; done");
-    hosts.host(1).lose_power();
-    laptop.says("wharf get nodes", 0, &["host-4"]);
+    #[test]
+    fn a_cluster_grows_although_each_step_is_interrupted() {
+        let (hosts, laptop) = rent(4);
+        (1..=2).for_each(|host| {
+            drop(hosts.host(host).sh("hostname debian; echo 127.0.1.1 debian >>/etc/hosts"))
+        });
+        assert!(laptop.complete("wharf host add root@10.77.0.11 ubuntu@10.77.0.12") >= 8);
+        laptop.says("wharf cluster status; wharf get nodes", 0, &["1, all reachable", "debian-2"]);
+        assert!(laptop.complete("wharf host add root@10.77.0.13") >= 5);
+
+        let token = laptop.ok("wharf cluster token create --role server 2>/dev/null");
+        let install = format!(
+            r#"echo '{{"Install": {{"program": "{}"}}}}' | wharf host step"#,
+            tests::program().display()
+        );
+        let join = format!("wharf join --with-agent --token {} 10.77.0.11:7400", token.trim());
+        hosts.host(4).sh(&format!("set -e; PATH=/usr/local/bin:$PATH; {install}; {join}; {join}"));
+        hosts.host(4).wait_for_nodes(4);
+        laptop.ok("until wharf cluster status | grep '4, all reachable'; do ((++n < 60)); sleep 1; done");
+        hosts.host(1).lose_power();
+        laptop.says("wharf get nodes", 0, &["host-4"]);
+    }
 }

@@ -73,23 +73,6 @@ fn wait_for_rows(hosts: &Hosts, more_than: usize) -> Vec<(u64, f64)> {
 }
 
 #[test]
-fn a_volume_moves_while_its_service_writes() {
-    let hosts = start(3);
-    wait_for_rows(&hosts, 100);
-    let before = volume(&hosts)["node"].as_str().expect("a node").to_owned();
-    let began = Instant::now();
-    hosts.cluster.ok(&["volume", "move", "db-data", "--wait"]);
-    let took = began.elapsed();
-    let after = volume(&hosts)["node"].clone();
-    assert_ne!(after, before);
-    let written = rows(&hosts).len();
-    let gap = longest_gap(&wait_for_rows(&hosts, written));
-    println!("moved within {took:?}; nothing was written for {gap:.2} s");
-    assert!(gap < timing::promised(Duration::from_secs(10)).as_secs_f64(), "{gap}");
-    hosts.end();
-}
-
-#[test]
 fn waiting_for_a_move_survives_the_restart_of_the_server() {
     let hosts = start(2);
     let from = place(&hosts);
@@ -193,34 +176,60 @@ fn a_backup_replaces_the_data_of_a_lost_host() {
     hosts.end();
 }
 
-#[test]
-fn several_volumes_of_a_lost_host_are_restored_one_after_the_other() {
-    let hosts = start(3);
-    let second = MANIFEST.replace("volume: db-data}", "volume: db-data}, {target: /logs, volume: db-logs}");
-    assert_eq!(hosts.cluster.apply("db", &second).code, 0);
-    wait_for_rows(&hosts, 10);
-    let backups = ["db-data", "db-logs"].map(|volume| {
-        let file = hosts.cluster.folder().join(volume).display().to_string();
-        hosts.cluster.ok(&["volume", "backup", volume, &file]);
-        (volume, file)
-    });
-    let lost = place(&hosts);
-    hosts.cut(lost, Cut::Both);
-    let other = if lost == 1 { 2 } else { 1 };
-    wait_for("the loss of the host", Duration::from_secs(60), || {
-        let nodes = hosts.ask(other, &["get", "nodes", "-o", "json"]);
-        if nodes.stdout.contains("\"down\"") { Ok(()) } else { Err(nodes) }
-    });
-    for (volume, file) in &backups {
-        let restored =
-            hosts.ask(other, &["volume", "restore", volume, file, "--node", &format!("host-{other}")]);
-        assert_eq!(restored.code, 0, "{restored:#?}");
+mod full {
+    use super::*;
+
+    #[test]
+    fn several_volumes_of_a_lost_host_are_restored_one_after_the_other() {
+        let hosts = start(3);
+        let second =
+            MANIFEST.replace("volume: db-data}", "volume: db-data}, {target: /logs, volume: db-logs}");
+        assert_eq!(hosts.cluster.apply("db", &second).code, 0);
+        wait_for_rows(&hosts, 10);
+        let backups = ["db-data", "db-logs"].map(|volume| {
+            let file = hosts.cluster.folder().join(volume).display().to_string();
+            hosts.cluster.ok(&["volume", "backup", volume, &file]);
+            (volume, file)
+        });
+        let lost = place(&hosts);
+        hosts.cut(lost, Cut::Both);
+        let other = if lost == 1 { 2 } else { 1 };
+        wait_for("the loss of the host", Duration::from_secs(60), || {
+            let nodes = hosts.ask(other, &["get", "nodes", "-o", "json"]);
+            if nodes.stdout.contains("\"down\"") { Ok(()) } else { Err(nodes) }
+        });
+        for (volume, file) in &backups {
+            let restored =
+                hosts.ask(other, &["volume", "restore", volume, file, "--node", &format!("host-{other}")]);
+            assert_eq!(restored.code, 0, "{restored:#?}");
+        }
+        wait_for("the database to run", Duration::from_secs(60), || {
+            let read = hosts.ask(other, &["exec", "db", "--", "/bin/cat", "/data/rows"]);
+            if read.stdout.lines().count() > 10 { Ok(()) } else { Err(read) }
+        });
+        hosts.reconnect(lost);
+        hosts.wait_until_all_answer();
+        hosts.end();
     }
-    wait_for("the database to run", Duration::from_secs(60), || {
-        let read = hosts.ask(other, &["exec", "db", "--", "/bin/cat", "/data/rows"]);
-        if read.stdout.lines().count() > 10 { Ok(()) } else { Err(read) }
-    });
-    hosts.reconnect(lost);
-    hosts.wait_until_all_answer();
-    hosts.end();
+
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn a_volume_moves_while_its_service_writes() {
+            let hosts = start(3);
+            wait_for_rows(&hosts, 100);
+            let before = volume(&hosts)["node"].as_str().expect("a node").to_owned();
+            let began = Instant::now();
+            hosts.cluster.ok(&["volume", "move", "db-data", "--wait"]);
+            let took = began.elapsed();
+            let after = volume(&hosts)["node"].clone();
+            assert_ne!(after, before);
+            let written = rows(&hosts).len();
+            let gap = longest_gap(&wait_for_rows(&hosts, written));
+            println!("moved within {took:?}; nothing was written for {gap:.2} s");
+            assert!(gap < timing::promised(Duration::from_secs(10)).as_secs_f64(), "{gap}");
+            hosts.end();
+        }
+    }
 }

@@ -57,7 +57,9 @@ fn audit(cluster: &ProcessCluster, token: &str) -> Vec<Json> {
 
 #[test]
 fn tokens_grant_the_permissions_of_their_roles_and_contexts_find_the_servers() {
-    let mut cluster = ProcessCluster::of(3, 1);
+    let mut cluster = ProcessCluster::of(3, 0);
+    cluster.demo_program = None;
+    cluster.add_agents(1);
     let deployer =
         token(&cluster, &["ci", "--role", "deployer", "--namespace", "default", "--expires", "1h"]);
     let viewer = token(&cluster, &["look", "--role", "viewer"]);

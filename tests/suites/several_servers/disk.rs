@@ -96,37 +96,6 @@ fn set(cluster: &ProcessCluster, server: &str, value: &str) {
 }
 
 #[test]
-fn leader_with_a_hanging_disk_steps_down_and_forwards_requests() {
-    let (mut cluster, disk) = led_from_disk();
-    set(&cluster, "server2", "number=0");
-
-    disk.freeze();
-    let frozen = Instant::now();
-    set(&cluster, "server2", "number=1");
-    assert!(frozen.elapsed() < timing::promised(Duration::from_secs(15)), "{:?}", frozen.elapsed());
-    set(&cluster, "server3", "number=2");
-    assert_ne!(cluster.leader(), "server2");
-    wait_for("the event", Duration::from_secs(60), || {
-        let events = cluster.ask("server2", &["events", "-A", "--timeline"]);
-        if events.stdout.contains("so it gave up the leadership") { Ok(()) } else { Err(events) }
-    });
-    disk.thaw();
-
-    wait_for("the delayed lines", Duration::from_secs(30), || {
-        let log = cluster.log("server2");
-        if log.contains("a write to the log hangs") { Ok(()) } else { Err(log) }
-    });
-    wait_for("the server to catch up", Duration::from_secs(30), || {
-        let transfer = cluster.ask("server1", &["cluster", "transfer-leader", "server2"]);
-        if transfer.code == 0 { Ok(()) } else { Err(transfer) }
-    });
-    set(&cluster, "server2", "number=3");
-    cluster.stop("server2");
-    drop(disk);
-    cluster.end();
-}
-
-#[test]
 fn audit_log_that_nobody_reads_stops_no_request() {
     let mut cluster = ProcessCluster::found();
     let pipe = cluster.folder().join("pipe");
@@ -139,4 +108,39 @@ fn audit_log_that_nobody_reads_stops_no_request() {
     let lines = BufReader::new(File::open(pipe).expect("the pipe")).lines().map_while(Result::ok);
     assert_eq!(lines.filter(|line| line.contains(r#""outcome":"done""#)).take(3).count(), 3);
     cluster.end();
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn leader_with_a_hanging_disk_steps_down_and_forwards_requests() {
+        let (mut cluster, disk) = led_from_disk();
+        set(&cluster, "server2", "number=0");
+
+        disk.freeze();
+        let frozen = Instant::now();
+        set(&cluster, "server2", "number=1");
+        assert!(frozen.elapsed() < timing::promised(Duration::from_secs(15)), "{:?}", frozen.elapsed());
+        set(&cluster, "server3", "number=2");
+        assert_ne!(cluster.leader(), "server2");
+        wait_for("the event", Duration::from_secs(60), || {
+            let events = cluster.ask("server2", &["events", "-A", "--timeline"]);
+            if events.stdout.contains("so it gave up the leadership") { Ok(()) } else { Err(events) }
+        });
+        disk.thaw();
+
+        wait_for("the delayed lines", Duration::from_secs(30), || {
+            let log = cluster.log("server2");
+            if log.contains("a write to the log hangs") { Ok(()) } else { Err(log) }
+        });
+        wait_for("the server to catch up", Duration::from_secs(30), || {
+            let transfer = cluster.ask("server1", &["cluster", "transfer-leader", "server2"]);
+            if transfer.code == 0 { Ok(()) } else { Err(transfer) }
+        });
+        set(&cluster, "server2", "number=3");
+        cluster.stop("server2");
+        drop(disk);
+        cluster.end();
+    }
 }

@@ -144,32 +144,40 @@ fn server_that_lost_its_disk_replaces_its_former_member() {
     cluster.end();
 }
 
-#[test]
-fn certificates_are_renewed_without_a_restart() {
-    let mut cluster = ProcessCluster::found_with(&["--certificate-lifetime", "9s"]);
-    let hosts = [("server2", "server"), ("agent1", "agent")];
-    for (host, role) in hosts {
-        let token = cluster.token(role, &[]);
-        cluster.join(host, &token);
-        cluster.start(host);
-    }
-    cluster.wait_for_voters(&["server1", "server2"]);
-    cluster.wait_for_nodes(1);
-    // The second renewal happens after the first certificate has expired.
-    for _ in 0..2 {
-        for (host, _) in hosts {
-            let before = cluster.file(host, "trust/node.crt");
-            wait_for("another certificate", Duration::from_secs(60), || {
-                let now = cluster.file(host, "trust/node.crt");
-                if !now.is_empty() && now != before { Ok(()) } else { Err(cluster.log(host)) }
-            });
+mod full {
+    use super::*;
+
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn certificates_are_renewed_without_a_restart() {
+            let mut cluster = ProcessCluster::found_with(&["--certificate-lifetime", "9s"]);
+            let hosts = [("server2", "server"), ("agent1", "agent")];
+            for (host, role) in hosts {
+                let token = cluster.token(role, &[]);
+                cluster.join(host, &token);
+                cluster.start(host);
+            }
+            cluster.wait_for_voters(&["server1", "server2"]);
+            cluster.wait_for_nodes(1);
+            // The second renewal happens after the first certificate has expired.
+            for _ in 0..2 {
+                for (host, _) in hosts {
+                    let before = cluster.file(host, "trust/node.crt");
+                    wait_for("another certificate", Duration::from_secs(60), || {
+                        let now = cluster.file(host, "trust/node.crt");
+                        if !now.is_empty() && now != before { Ok(()) } else { Err(cluster.log(host)) }
+                    });
+                }
+            }
+            for (host, _) in hosts {
+                cluster.kill(host);
+                cluster.start(host);
+            }
+            cluster.wait_for_voters(&["server1", "server2"]);
+            cluster.wait_for_nodes(1);
+            cluster.end();
         }
     }
-    for (host, _) in hosts {
-        cluster.kill(host);
-        cluster.start(host);
-    }
-    cluster.wait_for_voters(&["server1", "server2"]);
-    cluster.wait_for_nodes(1);
-    cluster.end();
 }

@@ -1,17 +1,14 @@
 //! Upgrades from earlier releases to this one, host by host while the cluster is used.
 //!
-//! `tests/previous` builds their programs. [`stored`] needs none of them.
+//! `tests/previous` builds their programs.
 
 mod access;
 mod compose;
 mod jobs;
-mod one_command;
-mod rolling;
 mod routes;
 mod runbook;
 mod state;
-mod stored;
-mod unchanged;
+mod timed;
 
 use std::{
     collections::BTreeMap,

@@ -148,7 +148,8 @@ impl Mixed {
     fn loaded_images_run_on_both_hosts(&self) {
         self.ok("wharf image load /root/loaded.tar");
         self.apply("loaded", "image: 'loaded:1', command: [sleep, 2d], mode: global");
-        // Each node makes the demo image from its own program.
+        // Each node makes the demo image from its own program. A deploy would not wait for an emulated one.
+        self.ok("wharf image ls");
         self.ok("wharf apply --wait -f /root/hello.yaml");
         for host in self.hosts.machines() {
             ok(host, "pgrep -f '^sleep 2d' && pgrep -f '^/wharf hello'");

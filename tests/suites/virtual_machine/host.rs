@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 use tests::{
+    cluster::small_demo,
     vm::{Builder, Debian, Machine, ScriptOutput},
     wait_for,
 };
 
 use tests::busybox::busybox_archive;
 
-/// The time limit for `wharf dev` to start, most of which is needed for the demo image.
+/// The time limit for `wharf dev` to start.
 const UP: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
@@ -40,6 +41,7 @@ impl Host {
     pub fn boot_with(builder: Builder) -> Host {
         let hello = include_str!("../../../manifests/hello.yaml");
         let builder = builder.disk_mib(1024).file("/root/hello.yaml", hello);
+        let builder = small_demo().iter().fold(builder, |builder, path| builder.program(path));
         let machine = builder.file("/root/box.tar", busybox_archive()).start();
         let before = everything(&machine);
         Host { machine, before }
@@ -47,7 +49,8 @@ impl Host {
 
     /// Starts `wharf dev` in the background.
     pub fn dev(&self, arguments: &str) {
-        self.machine.ok(&format!("wharf dev {arguments} >/root/dev.log 2>&1 & echo $! >/run/dev.pid"));
+        let demo = small_demo().map_or("", |_| "WHARF_DEMO_PROGRAM=$(command -v small-demo)");
+        self.machine.ok(&format!("{demo} wharf dev {arguments} >/root/dev.log 2>&1 & echo $! >/run/dev.pid"));
     }
 
     /// Waits until `wharf dev` has printed this text.

@@ -5,7 +5,7 @@
 
 #![allow(clippy::expect_used)]
 
-#[path = "../tests/suite/many.rs"]
+#[path = "../tests/basic/many.rs"]
 mod many;
 
 use std::time::{Duration, Instant};

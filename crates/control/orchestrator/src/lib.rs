@@ -4,7 +4,7 @@
 //! something about a service has changed, and at [`Plan::wake_at`]. It commits the steps of a plan together, as one
 //! [`store::Command::Progress`] based on the service's version, and does not plan for that service again until then.
 //!
-//! Invariants, which hold for all reports of agents and requests of users (checked by `tests/suite/world.rs`):
+//! Invariants, which hold for all reports of agents and requests of users (checked by `tests/basic/world.rs`):
 //! - A ready replica in a wanted slot is stopped only while `wanted - max_unavailable` others stay available, except
 //!   where shared volumes make that impossible (`shared_volumes`).
 //! - At most `max_surge` slots have two live replicas, so at most `wanted + max_surge` replicas are live.

@@ -3,7 +3,7 @@
 //! [`place`] is pure and deterministic. The order of the nodes does not matter. Pending replicas are placed in their
 //! order unless rules relate their services, and each placement counts for the following ones.
 //!
-//! Invariants (checked by `tests/suite/placing.rs`):
+//! Invariants (checked by `tests/basic/placing.rs`):
 //! - The requested resources of the replicas placed on a node never exceed its free resources.
 //! - A node takes no replicas if it is not ready, is cordoned or drained, lacks a label that the service requires, has
 //!   an agent that does not support everything in the replica's template, or is [`Ineligible`] for its revision.

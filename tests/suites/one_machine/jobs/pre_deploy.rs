@@ -4,10 +4,10 @@ use std::thread;
 
 use tests::{
     Cluster,
+    demo::ONE,
+    images::busybox_layout,
     jobs::{Jobs, expect, gate},
 };
-
-use crate::one_machine::{ONE, images::busybox_layout};
 
 const ROLLED_BACK: i32 = 3;
 const SUPERSEDED: i32 = 7;
@@ -111,7 +111,7 @@ fn migration_has_the_settings_of_the_new_revision(web: &mut Web<'_>) {
     expect(&jobs.apply(&web.manifest("box:2", "two")), 0, &[]);
     web.has_added(&["migrate two staple yes", "check two", "serve two"]);
     // The migration has reached the database only because it counts as `web`.
-    expect(&jobs.apply(&jobs.manifest("stranger", QUERY, "")), crate::one_machine::jobs::FAILED, &[]);
+    expect(&jobs.apply(&jobs.manifest("stranger", QUERY, "")), tests::jobs::FAILED, &[]);
 }
 
 fn other_changes_run_no_migration(web: &mut Web<'_>) {

@@ -64,27 +64,40 @@ fn suspended_times_never_run(jobs: &Jobs) {
     jobs.cli.ok(&["delete", "tick", "--wait"]);
 }
 
-#[test]
-fn only_the_last_time_of_an_outage_runs() {
-    let mut cluster = ProcessCluster::of(1, 1);
-    let jobs = Jobs::prepare(&cluster.socket("server1"));
-    let first = now() + 6;
-    let last = first + 2;
-    let schedule = format!("  schedule: '{},{},{} * * * * *'\n", first % 60, (first + 1) % 60, last % 60);
-    let strict = format!("  schedule: '{} * * * * *'\n  startDeadline: 10s\n", first % 60);
-    let manifests = [jobs.manifest("late", SCRIPT, &schedule), jobs.manifest("punctual", SCRIPT, &strict)];
-    expect(&jobs.apply(&manifests.join("---\n")), 0, &[]);
-    cluster.kill("server1");
-    assert!(now() < first, "the machine is too slow: the outage began after the first scheduled time");
-    wait_until_after(first + 10);
-    cluster.start_to_answer("server1");
+mod full {
+    use super::*;
 
-    jobs.wait_for_run("late", 1, "succeeded");
-    assert_eq!(jobs.rows("late"), [utc(last)]);
-    let skipped = format!("skipped 2 runs, for {} to {}", utc(first), utc(first + 1));
-    expect(&jobs.cli.run(&["events", "late"]), 0, &[&skipped]);
-    let skipped = format!("skipped the run for {}: the deadline of 10s", utc(first));
-    jobs.wait_for_text(&["events", "punctual"], &skipped);
-    assert!(jobs.runs("punctual").is_empty());
-    cluster.end();
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn only_the_last_time_of_an_outage_runs() {
+            let mut cluster = ProcessCluster::of(1, 1);
+            let jobs = Jobs::prepare(&cluster.socket("server1"));
+            let first = now() + 6;
+            let last = first + 2;
+            let schedule =
+                format!("  schedule: '{},{},{} * * * * *'\n", first % 60, (first + 1) % 60, last % 60);
+            let strict = format!("  schedule: '{} * * * * *'\n  startDeadline: 10s\n", first % 60);
+            let manifests =
+                [jobs.manifest("late", SCRIPT, &schedule), jobs.manifest("punctual", SCRIPT, &strict)];
+            expect(&jobs.apply(&manifests.join("---\n")), 0, &[]);
+            cluster.kill("server1");
+            assert!(
+                now() < first,
+                "the machine is too slow: the outage began after the first scheduled time"
+            );
+            wait_until_after(first + 10);
+            cluster.start_to_answer("server1");
+
+            jobs.wait_for_run("late", 1, "succeeded");
+            assert_eq!(jobs.rows("late"), [utc(last)]);
+            let skipped = format!("skipped 2 runs, for {} to {}", utc(first), utc(first + 1));
+            expect(&jobs.cli.run(&["events", "late"]), 0, &[&skipped]);
+            let skipped = format!("skipped the run for {}: the deadline of 10s", utc(first));
+            jobs.wait_for_text(&["events", "punctual"], &skipped);
+            assert!(jobs.runs("punctual").is_empty());
+            cluster.end();
+        }
+    }
 }

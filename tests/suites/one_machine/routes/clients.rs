@@ -134,35 +134,50 @@ fail NOT_FOUND no such order
     cluster.end();
 }
 
-#[test]
-#[ignore = "starts Chromium twice: tests/run long"]
-fn chromium_accepts_the_certificate_once_it_trusts_the_local_ca() {
-    let (cluster, shop, _) =
-        start(&[Service { routes: "{host: shop.localhost, compress: true}", ..Service::WEB }]);
-    let home = tempfile::tempdir().expect("a folder");
-    let browse = || {
-        output_of(
-            Command::new("timeout")
-                .env_clear()
-                .env("HOME", home.path())
-                .env("TMPDIR", home.path())
-                // Chromium has no sandbox for root.
-                .args(["120", "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
-                .args(["--disable-background-networking", "--disable-component-update", "--no-proxy-server"])
-                .arg("--host-resolver-rules=MAP shop.localhost 127.0.0.1, MAP * ~NOTFOUND")
-                .args(["--dump-dom", "http://shop.localhost/page"]),
-        )
-    };
-    let refused = browse();
-    assert!(refused.stderr.contains("ERR_CERT_AUTHORITY_INVALID"), "{refused:#?}");
+mod needs_browser {
+    use super::*;
 
-    let folder = home.path().join(".pki/nssdb");
-    fs::create_dir_all(&folder).expect("a folder");
-    let database = format!("sql:{}", folder.display());
-    run(Command::new("certutil")
-        .args(["-d", &database, "-A", "-t", "C,,", "-n", "wharf", "-i"])
-        .arg(shop.authority()));
-    expect(&browse(), 0, &[">https://shop.localhost/page h2 200<"]);
-    assert_eq!(shop.orders(), ["from a browser".to_owned()].into());
-    cluster.end();
+    #[test]
+    #[ignore = "starts Chromium twice: tests/run long"]
+    fn chromium_accepts_the_certificate_once_it_trusts_the_local_ca() {
+        let (cluster, shop, _) =
+            start(&[Service { routes: "{host: shop.localhost, compress: true}", ..Service::WEB }]);
+        let home = tempfile::tempdir().expect("a folder");
+        let browse = || {
+            output_of(
+                Command::new("timeout")
+                    .env_clear()
+                    .env("HOME", home.path())
+                    .env("TMPDIR", home.path())
+                    // Chromium has no sandbox for root.
+                    .args([
+                        "120",
+                        "chromium",
+                        "--headless",
+                        "--no-sandbox",
+                        "--disable-gpu",
+                        "--no-first-run",
+                    ])
+                    .args([
+                        "--disable-background-networking",
+                        "--disable-component-update",
+                        "--no-proxy-server",
+                    ])
+                    .arg("--host-resolver-rules=MAP shop.localhost 127.0.0.1, MAP * ~NOTFOUND")
+                    .args(["--dump-dom", "http://shop.localhost/page"]),
+            )
+        };
+        let refused = browse();
+        assert!(refused.stderr.contains("ERR_CERT_AUTHORITY_INVALID"), "{refused:#?}");
+
+        let folder = home.path().join(".pki/nssdb");
+        fs::create_dir_all(&folder).expect("a folder");
+        let database = format!("sql:{}", folder.display());
+        run(Command::new("certutil")
+            .args(["-d", &database, "-A", "-t", "C,,", "-n", "wharf", "-i"])
+            .arg(shop.authority()));
+        expect(&browse(), 0, &[">https://shop.localhost/page h2 200<"]);
+        assert_eq!(shop.orders(), ["from a browser".to_owned()].into());
+        cluster.end();
+    }
 }

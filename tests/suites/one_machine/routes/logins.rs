@@ -2,9 +2,7 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use tests::{Cluster, cluster::output_of, wait_for};
-
-use crate::one_machine::images::start_with_busybox;
+use tests::{Cluster, cluster::output_of, images::start_with_busybox, wait_for};
 
 /// Deploys a project with one web server.
 fn deploy(cluster: &Cluster, project: &str, extension: &str) {

@@ -10,61 +10,6 @@ use tests::{
 
 use super::{Load, PORT, Run, SOON, manifest, setting};
 
-#[test]
-#[ignore = "takes 40 minutes: tests/run long"]
-fn every_scheduled_backup_in_garage_restores_after_faults() {
-    let (mut run, rounds) = (Run::start(), setting("WHARF_ROUNDS").unwrap_or(30));
-    let bucket = Server::garage(SocketAddr::from(([127, 0, 0, 1], 0)));
-    let proxy = Proxy::start(SocketAddr::from(([10, 77, 0, 1], 9000)), bucket.address);
-    let keep = rounds * 2 / 3;
-    run.schedule(&format!("{{schedule: '* * * * *', keep: {{last: {keep}}}}}"));
-    run.hosts.host(1).sh(&format!(
-        "{} wharf backup setup {} --key $TMPDIR/key",
-        storage::credentials(),
-        proxy.url()
-    ));
-
-    let (load, mut minimum) = (Load::start(run.database.clone()), BTreeMap::new());
-    for round in 0..rounds {
-        run.wait_for_writes(&load);
-        // No backup is running at this moment, so the next one has all these writes.
-        let (before, known) = wait_for("the end of the last backup", SOON, || {
-            let (before, state) = (load.acknowledged(), run.state());
-            if state == "ok" { Ok((before, run.listed())) } else { Err(state) }
-        });
-        let requests = proxy.requests();
-        wait_closely_for("the next backup", SOON, || (proxy.requests() > requests).then_some(()).ok_or(()));
-        thread::sleep(Duration::from_millis(run.below(2_000)));
-        println!("round {round}: {}", run.disturb(round, &proxy));
-        run.hosts.wait_until_all_answer();
-        let new = wait_for("a new backup", SOON, || {
-            run.listed().pop().filter(|id| !known.contains(id)).ok_or_else(|| run.state())
-        });
-        minimum.insert(new, before);
-        proxy.inject(&[]);
-        if round % 3 == 2 {
-            run.hosts.cluster.ok(&["backup", "prune"]);
-        }
-    }
-    run.database.verify("the database", &load.end());
-    run.schedule("{enabled: false}");
-    run.hosts.cluster.ok(&["backup", "prune"]);
-    let key = std::fs::read_to_string(std::env::temp_dir().join("key")).expect("the key");
-    let checked = output_of(storage::restic(&bucket.url(), key.trim()).args(["check", "--read-data"]));
-    assert_eq!(checked.code, 0, "{checked:#?}");
-    let listed = run.listed();
-    assert!((keep..=keep + 2).contains(&(listed.len() as u64)), "with the first of each day: {listed:?}");
-    for id in &listed {
-        run.hosts.cluster.ok(&["backup", "restore", "db-data", "--at", id, "--as", "restored-data"]);
-        run.verify_restored(id, &minimum.remove(id).unwrap_or_default());
-    }
-    println!("all {} listed backups restore", listed.len());
-    wait_for("the deletion of temporary copies", SOON, || {
-        run.disks.temporary_copies().pop().map_or(Ok(()), Err)
-    });
-    run.end();
-}
-
 impl Run {
     fn schedule(&self, policy: &str) {
         let applied =
@@ -139,5 +84,66 @@ impl Run {
         let (name, cause) = faults[round as usize % faults.len()];
         cause();
         name
+    }
+}
+
+mod needs_backups {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes 40 minutes: tests/run long"]
+    fn every_scheduled_backup_in_garage_restores_after_faults() {
+        let (mut run, rounds) = (Run::start(), setting("WHARF_ROUNDS").unwrap_or(30));
+        let bucket = Server::garage(SocketAddr::from(([127, 0, 0, 1], 0)));
+        let proxy = Proxy::start(SocketAddr::from(([10, 77, 0, 1], 9000)), bucket.address);
+        let keep = rounds * 2 / 3;
+        run.schedule(&format!("{{schedule: '* * * * *', keep: {{last: {keep}}}}}"));
+        run.hosts.host(1).sh(&format!(
+            "{} wharf backup setup {} --key $TMPDIR/key",
+            storage::credentials(),
+            proxy.url()
+        ));
+
+        let (load, mut minimum) = (Load::start(run.database.clone()), BTreeMap::new());
+        for round in 0..rounds {
+            run.wait_for_writes(&load);
+            // No backup is running at this moment, so the next one has all these writes.
+            let (before, known) = wait_for("the end of the last backup", SOON, || {
+                let (before, state) = (load.acknowledged(), run.state());
+                if state == "ok" { Ok((before, run.listed())) } else { Err(state) }
+            });
+            let requests = proxy.requests();
+            wait_closely_for("the next backup", SOON, || {
+                (proxy.requests() > requests).then_some(()).ok_or(())
+            });
+            thread::sleep(Duration::from_millis(run.below(2_000)));
+            println!("round {round}: {}", run.disturb(round, &proxy));
+            run.hosts.wait_until_all_answer();
+            let new = wait_for("a new backup", SOON, || {
+                run.listed().pop().filter(|id| !known.contains(id)).ok_or_else(|| run.state())
+            });
+            minimum.insert(new, before);
+            proxy.inject(&[]);
+            if round % 3 == 2 {
+                run.hosts.cluster.ok(&["backup", "prune"]);
+            }
+        }
+        run.database.verify("the database", &load.end());
+        run.schedule("{enabled: false}");
+        run.hosts.cluster.ok(&["backup", "prune"]);
+        let key = std::fs::read_to_string(std::env::temp_dir().join("key")).expect("the key");
+        let checked = output_of(storage::restic(&bucket.url(), key.trim()).args(["check", "--read-data"]));
+        assert_eq!(checked.code, 0, "{checked:#?}");
+        let listed = run.listed();
+        assert!((keep..=keep + 2).contains(&(listed.len() as u64)), "with the first of each day: {listed:?}");
+        for id in &listed {
+            run.hosts.cluster.ok(&["backup", "restore", "db-data", "--at", id, "--as", "restored-data"]);
+            run.verify_restored(id, &minimum.remove(id).unwrap_or_default());
+        }
+        println!("all {} listed backups restore", listed.len());
+        wait_for("the deletion of temporary copies", SOON, || {
+            run.disks.temporary_copies().pop().map_or(Ok(()), Err)
+        });
+        run.end();
     }
 }

@@ -20,17 +20,6 @@ use tests::{
 
 use super::{SOON, addresses};
 
-#[test]
-#[ignore = "needs both processors and an optimized program: tests/run long"]
-fn twenty_rollouts_with_faults_lose_none_of_a_thousand_requests_per_second() {
-    check(1_000, 20);
-}
-
-#[test]
-fn four_rollouts_with_faults_lose_no_request() {
-    check(100, 4);
-}
-
 fn check(per_second: u32, rollouts: u32) {
     let mut cluster = Cluster::prepare(&[]);
     let installed = cluster.folder().join("wharf");
@@ -129,4 +118,27 @@ fn upgrade(hosts: &Hosts, installed: &Path) {
             proxy_processes().iter().map(|pid| size(format!("/proc/{pid}/exe").as_ref())).collect();
         if running == [size(installed); 3] { Ok(()) } else { Err(running) }
     });
+}
+
+mod full {
+    use super::*;
+
+    mod timed {
+        use super::*;
+
+        #[test]
+        fn four_rollouts_with_faults_lose_no_request() {
+            check(100, 4);
+        }
+    }
+}
+
+mod needs_optimized {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs both processors and an optimized program: tests/run long"]
+    fn twenty_rollouts_with_faults_lose_none_of_a_thousand_requests_per_second() {
+        check(1_000, 20);
+    }
 }

@@ -22,12 +22,12 @@ pub fn promised(stated: Duration) -> Duration {
 
 /// Returns whether this test has the machine to itself, and has to check its promises about time.
 ///
-/// Fails in `tests/run full` unless the test is in the group `alone`, so that no promise remains unchecked.
+/// Fails in `tests/run full` unless the test is in a module `timed`, so that no promise remains unchecked.
 #[track_caller]
 pub fn checks_promises() -> bool {
     let suite = suite();
     let is_alone = env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "alone");
-    assert!(is_alone || suite != "full", "add this test to the group `alone` in .config/nextest.toml");
+    assert!(is_alone || suite != "full", "put this test into a module with the name `timed`");
     is_alone || suite == "long"
 }
 

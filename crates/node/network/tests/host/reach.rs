@@ -80,43 +80,6 @@ fn replicas_reach_published_ports_and_even_themselves() {
 }
 
 #[test]
-fn a_port_without_backends_refuses_at_once() {
-    with_test_host(|test_host| {
-        let network = test_host.open();
-        let sandboxes = test_host.sandboxes_with_servers(&network, 1);
-        let none = [published(Protocol::Tcp, &[]), published(Protocol::Udp, &[])];
-        // A program of the host that listens on the same port must not be reached instead.
-        serve_on("host", OUTER);
-        let refused = |from: &'static str| {
-            move || {
-                let started = Instant::now();
-                assert_eq!(ask((HOST, OUTER)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-                let tcp = started.elapsed();
-                let udp = UdpClient::to((HOST, OUTER)).ask();
-                assert_eq!(udp.unwrap_err().kind(), ErrorKind::ConnectionRefused);
-                let both = started.elapsed();
-                assert!(
-                    both < timing::promised(Duration::from_millis(500)),
-                    "from {from}: {tcp:?} of {both:?} over TCP"
-                );
-            }
-        };
-        network.publish(&none, &[]).unwrap();
-        refused("the host")();
-        test_host.outside.run(refused("outside"));
-        enter(&sandboxes[0].netns, refused("a replica"));
-        network
-            .publish(&[published(Protocol::Tcp, &sandboxes), published(Protocol::Udp, &sandboxes)], &[])
-            .unwrap();
-        assert_eq!(test_host.outside.run(|| ask((HOST, OUTER))).unwrap().name, "a");
-        network.publish(&none, &[]).unwrap();
-        test_host.outside.run(refused("outside, again"));
-        network.publish(&[], &[]).unwrap();
-        assert_eq!(test_host.outside.run(|| ask((HOST, OUTER))).unwrap().name, "host");
-    });
-}
-
-#[test]
 fn ports_and_protocols_are_distinguished() {
     with_test_host(|test_host| {
         let network = test_host.open();
@@ -151,4 +114,45 @@ fn hundreds_of_backends_are_used_round_robin() {
         let expected: Vec<_> = ports.iter().map(|port| (port % 100 == 0).then(|| port.to_string())).collect();
         assert_eq!(seen, expected);
     });
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_port_without_backends_refuses_at_once() {
+        with_test_host(|test_host| {
+            let network = test_host.open();
+            let sandboxes = test_host.sandboxes_with_servers(&network, 1);
+            let none = [published(Protocol::Tcp, &[]), published(Protocol::Udp, &[])];
+            // A program of the host that listens on the same port must not be reached instead.
+            serve_on("host", OUTER);
+            let refused = |from: &'static str| {
+                move || {
+                    let started = Instant::now();
+                    assert_eq!(ask((HOST, OUTER)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+                    let tcp = started.elapsed();
+                    let udp = UdpClient::to((HOST, OUTER)).ask();
+                    assert_eq!(udp.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+                    let both = started.elapsed();
+                    assert!(
+                        both < timing::promised(Duration::from_millis(500)),
+                        "from {from}: {tcp:?} of {both:?} over TCP"
+                    );
+                }
+            };
+            network.publish(&none, &[]).unwrap();
+            refused("the host")();
+            test_host.outside.run(refused("outside"));
+            enter(&sandboxes[0].netns, refused("a replica"));
+            network
+                .publish(&[published(Protocol::Tcp, &sandboxes), published(Protocol::Udp, &sandboxes)], &[])
+                .unwrap();
+            assert_eq!(test_host.outside.run(|| ask((HOST, OUTER))).unwrap().name, "a");
+            network.publish(&none, &[]).unwrap();
+            test_host.outside.run(refused("outside, again"));
+            network.publish(&[], &[]).unwrap();
+            assert_eq!(test_host.outside.run(|| ask((HOST, OUTER))).unwrap().name, "host");
+        });
+    }
 }

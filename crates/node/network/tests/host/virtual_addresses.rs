@@ -73,23 +73,6 @@ fn is_refused_at_once(address: IpAddr) {
 }
 
 #[test]
-fn an_address_without_backends_refuses_at_once() {
-    with_and_without_bridge_netfilter(|test_host| {
-        let network = test_host.open();
-        let sandboxes = test_host.sandboxes_with_servers(&network, 2);
-        network.publish(&[], &service(&[])).unwrap();
-        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
-        // The host's default route makes no difference.
-        ip(&format!("route add default via {OUTSIDE}"));
-        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
-        network.publish(&[], &service(&[&sandboxes[1]])).unwrap();
-        assert_eq!(enter(&sandboxes[0].netns, || ask((VIRTUAL, INNER))).unwrap().name, "b");
-        network.publish(&[], &service(&[])).unwrap();
-        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
-    });
-}
-
-#[test]
 fn the_host_and_external_hosts_do_not_reach_virtual_addresses() {
     with_test_host(|test_host| {
         let network = test_host.open();
@@ -236,30 +219,6 @@ fn dual_stack(backends: &[&Sandbox], ipv6_backends: &[&Sandbox]) -> [VirtualServ
 }
 
 #[test]
-fn ipv6_connections_are_distributed_over_the_backends_that_have_ipv6() {
-    with_and_without_bridge_netfilter(|test_host| {
-        let pair = Pair::connected(test_host);
-        let (a, z) = pair.sandboxes_with_servers(test_host);
-        let to = (ipv6_address(VIRTUAL), INNER);
-        let answers = || {
-            let answers = enter(&a.netns, || [ask(to).unwrap(), UdpClient::to(to).ask().unwrap()]);
-            let mut seen = answers.map(|answer| (answer.name, answer.seen));
-            seen.sort();
-            seen
-        };
-        let answer = |name: &str, seen| (name.to_owned(), IpAddr::from(ipv6_address(seen)));
-        pair.here.publish(&[], &dual_stack(&[&a, &z], &[&a, &z])).unwrap();
-        assert_eq!(answers(), [answer("a", GATEWAY), answer("z", a.address)]);
-        pair.here.publish(&[], &dual_stack(&[&a, &z], &[&z])).unwrap();
-        assert_eq!(answers(), [answer("z", a.address), answer("z", a.address)]);
-
-        pair.here.publish(&[], &service(&[&a, &z])).unwrap();
-        enter(&a.netns, || is_refused_at_once(to.0.into()));
-        assert_eq!(ask_repeatedly(&a, INNER).1.len(), 2, "IPv4 still has both backends");
-    });
-}
-
-#[test]
 fn ipv6_udp_flows_leave_a_removed_backend_also_after_a_restart() {
     with_test_host(|test_host| {
         let network = test_host.open();
@@ -276,4 +235,49 @@ fn ipv6_udp_flows_leave_a_removed_backend_also_after_a_restart() {
         network.publish(&[], &dual_stack(&[a, b], &[a])).unwrap();
         assert_eq!(udp.ask().unwrap().name, "a");
     });
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn an_address_without_backends_refuses_at_once() {
+        with_and_without_bridge_netfilter(|test_host| {
+            let network = test_host.open();
+            let sandboxes = test_host.sandboxes_with_servers(&network, 2);
+            network.publish(&[], &service(&[])).unwrap();
+            enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
+            // The host's default route makes no difference.
+            ip(&format!("route add default via {OUTSIDE}"));
+            enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
+            network.publish(&[], &service(&[&sandboxes[1]])).unwrap();
+            assert_eq!(enter(&sandboxes[0].netns, || ask((VIRTUAL, INNER))).unwrap().name, "b");
+            network.publish(&[], &service(&[])).unwrap();
+            enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
+        });
+    }
+
+    #[test]
+    fn ipv6_connections_are_distributed_over_the_backends_that_have_ipv6() {
+        with_and_without_bridge_netfilter(|test_host| {
+            let pair = Pair::connected(test_host);
+            let (a, z) = pair.sandboxes_with_servers(test_host);
+            let to = (ipv6_address(VIRTUAL), INNER);
+            let answers = || {
+                let answers = enter(&a.netns, || [ask(to).unwrap(), UdpClient::to(to).ask().unwrap()]);
+                let mut seen = answers.map(|answer| (answer.name, answer.seen));
+                seen.sort();
+                seen
+            };
+            let answer = |name: &str, seen| (name.to_owned(), IpAddr::from(ipv6_address(seen)));
+            pair.here.publish(&[], &dual_stack(&[&a, &z], &[&a, &z])).unwrap();
+            assert_eq!(answers(), [answer("a", GATEWAY), answer("z", a.address)]);
+            pair.here.publish(&[], &dual_stack(&[&a, &z], &[&z])).unwrap();
+            assert_eq!(answers(), [answer("z", a.address), answer("z", a.address)]);
+
+            pair.here.publish(&[], &service(&[&a, &z])).unwrap();
+            enter(&a.netns, || is_refused_at_once(to.0.into()));
+            assert_eq!(ask_repeatedly(&a, INNER).1.len(), 2, "IPv4 still has both backends");
+        });
+    }
 }

@@ -36,21 +36,6 @@ fn a_post_goes_to_another_replica_if_the_connection_is_refused() {
 }
 
 #[test]
-fn a_host_that_drops_packets_delays_a_post_briefly_and_does_not_count_against_the_revision() {
-    let (mut setup, _busy) = preferring_second();
-    let lost = setup.listeners.remove(&2).unwrap();
-    rustix::net::listen(&lost, 0).unwrap();
-    let _fills_the_queue = TcpStream::connect(lost.local_addr().unwrap()).unwrap();
-    let (mut client, started) = (setup.client(), Instant::now());
-    client.post();
-    setup.accept(1).serve();
-    assert_eq!(client.status(), 200);
-    let limit = timing::promised(Duration::from_secs(7));
-    assert!((Duration::from_millis(500)..limit).contains(&started.elapsed()));
-    setup.expect_responses(&[(1, 1, 0)]);
-}
-
-#[test]
 fn after_a_replica_broke_off_only_idempotent_requests_are_repeated() {
     let (mut setup, _busy) = preferring_second();
     let mut client = setup.client();
@@ -147,4 +132,23 @@ fn a_revision_without_a_share_gets_no_retries() {
     let _reserved = setup.refuse_connections(1);
     setup.set_ready(&[1, 2]);
     assert_eq!(setup.client().ask("GET /", "").status(), 502);
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_host_that_drops_packets_delays_a_post_briefly_and_does_not_count_against_the_revision() {
+        let (mut setup, _busy) = preferring_second();
+        let lost = setup.listeners.remove(&2).unwrap();
+        rustix::net::listen(&lost, 0).unwrap();
+        let _fills_the_queue = TcpStream::connect(lost.local_addr().unwrap()).unwrap();
+        let (mut client, started) = (setup.client(), Instant::now());
+        client.post();
+        setup.accept(1).serve();
+        assert_eq!(client.status(), 200);
+        let limit = timing::promised(Duration::from_secs(7));
+        assert!((Duration::from_millis(500)..limit).contains(&started.elapsed()));
+        setup.expect_responses(&[(1, 1, 0)]);
+    }
 }

@@ -54,23 +54,6 @@ fn restic_restores_equal_trees_from_a_folder() {
 }
 
 #[test]
-fn recent_restic_restores_raw_link_targets_from_a_folder() {
-    check_round_trip(&Site::new(), RAW_TARGET);
-}
-
-#[test]
-fn restic_restores_equal_trees_from_garage_under_a_prefix() {
-    let server = Server::garage(LOCAL);
-    check_round_trip(&Site::with(|_| s3(&format!("{}/team/data/", server.url()), SECRET_KEY)), RAW_TARGET);
-}
-
-#[test]
-fn restic_restores_equal_trees_from_minio() {
-    let server = Server::minio(LOCAL);
-    check_round_trip(&Site::with(|_| s3(&server.url(), SECRET_KEY)), RAW_TARGET);
-}
-
-#[test]
 fn wrong_keys_places_and_writes_are_refused() {
     let site = Site::new();
     assert_eq!(site.access.unlock(PASSWORD).unwrap(), site.key);
@@ -80,107 +63,6 @@ fn wrong_keys_places_and_writes_are_refused() {
     assert_eq!(folder(&site.data()).unlock(PASSWORD), Err(Error::Missing));
     assert!(matches!(folder(&site.data()).create(PASSWORD), Err(Error::Storage { .. })));
     assert_eq!(Access { is_read_only: true, ..site.access }.probe(), Err(Error::ReadOnly));
-}
-
-#[test]
-fn temporary_faults_of_garage_are_retried_and_refusals_are_errors() {
-    let server = Server::garage(LOCAL);
-    let proxy = Proxy::start(LOCAL, server.address);
-    let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
-    site.shell("for i in {1..500}; do echo $i >$i; done");
-    let slow = Fault::Slow { bytes_per_second: 125_000 };
-    proxy.inject(&[Fault::Status(429), slow, Fault::Status(503), slow, Fault::CutOff, slow]);
-    let (seen, before) = (proxy.clone(), AtomicUsize::new(0));
-    let saved = site.try_save(hook(move |event| match event {
-        Event::Freeze => before.store(seen.requests(), Relaxed),
-        Event::Thaw => assert_eq!(before.load(Relaxed), seen.requests()),
-        Event::Progress => {}
-    }));
-    proxy.inject(&[]);
-    let before = proxy.requests();
-    site.assert_restores(&saved.unwrap().id);
-    assert!(proxy.requests() - before < 20);
-
-    site.random_file("new", "1M");
-    let repository = site.open();
-    let refused = site.try_save(hook(move |event| {
-        if event == Event::Thaw {
-            proxy.inject(&[Fault::Status(403)])
-        }
-    }));
-    assert!(matches!(refused, Err(Error::Storage { .. })), "{refused:?}");
-    assert!(matches!(repository.check(0, 1, quiet()), Err(Error::Storage { .. })));
-    let message = s3(&server.url(), "wrong").probe().unwrap_err().to_string();
-    assert!(message.contains("check both keys") && !message.contains(ACCESS_KEY), "{message}");
-}
-
-#[test]
-fn listings_of_garage_continue_after_the_first_page() {
-    let server = Server::garage(LOCAL);
-    // These names precede that of the probe's object.
-    let url = format!("{}/probe/keys/-[1-1001]", server.url());
-    let (scope, user) = (format!("aws:amz:{REGION}:s3"), format!("{ACCESS_KEY}:{SECRET_KEY}"));
-    let put = ["-fsS", "-XPUT", "-dx", "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"];
-    run(Command::new("curl").args(put).args(["--aws-sigv4", &scope, "--user", &user, &url]));
-    s3(&server.url(), SECRET_KEY).probe().unwrap();
-}
-
-#[test]
-fn minio_corrects_a_wrong_clock() {
-    if let Ok(url) = std::env::var("BUCKET_URL") {
-        return assert_eq!(s3(&url, SECRET_KEY).probe(), Ok(Deletion::Allowed));
-    }
-    let server = Server::minio(LOCAL);
-    let mut command = Command::new("faketime");
-    command.args(["--exclude-monotonic", "-f", "-3d"]).arg(std::env::current_exe().unwrap());
-    assert!(
-        run(command.arg("minio_corrects_a_wrong_clock").env("BUCKET_URL", server.url())).contains("1 passed")
-    );
-}
-
-#[test]
-fn garage_and_minio_serve_the_same_repository_at_both_kinds_of_address() {
-    let servers = [Server::garage(LOCAL), Server::minio(LOCAL)];
-    Site::new()
-        .shell(&format!("echo 127.0.0.1 localhost {BUCKET}.{DOMAIN} >hosts; mount --bind hosts /etc/hosts"));
-    for server in servers {
-        for prefix in ["", "/backups", "/team/data/"] {
-            let by_host =
-                s3(&format!("http://{BUCKET}.{DOMAIN}:{}{prefix}", server.address.port()), SECRET_KEY);
-            by_host.probe().unwrap();
-            let site = Site::with(|_| by_host);
-            site.random_file("file", "1K");
-            let id = site.save();
-            Site { access: s3(&format!("{}{prefix}", server.url()), SECRET_KEY), ..site }
-                .assert_restores(&id);
-        }
-        s3(&format!("http://{}", server.address), SECRET_KEY).probe().unwrap_err();
-    }
-}
-
-#[test]
-fn minio_works_behind_the_demands_and_temporary_errors_of_aws() {
-    let server = Server::minio(LOCAL);
-    let proxy = Proxy::start(LOCAL, server.address);
-    let access = s3(&proxy.url(), SECRET_KEY);
-    for fault in [Fault::ObjectLock, Fault::Redirect(server.address)] {
-        proxy.inject(&[fault]);
-        access.probe().unwrap();
-    }
-    for (status, code) in [(409, "OperationAborted"), (400, "IncompleteBody")] {
-        let mut faults =
-            vec![Fault::Error { method: "PUT", status, code, message: "" }; proxy.requests() + 2];
-        faults.extend([Fault::None; 20]);
-        proxy.inject(&faults);
-        access.probe().unwrap();
-    }
-    proxy.inject(&[Fault::Redirect(proxy.address)]);
-    assert!(access.probe().unwrap_err().to_string().contains("307"));
-
-    let message = format!("The cap of &quot;{ACCESS_KEY}&quot;\nis exceeded").leak();
-    proxy.inject(&[Fault::Error { method: "PUT", status: 403, code: "AccessDenied", message }]);
-    let error = access.probe().unwrap_err().to_string();
-    assert!(error.contains(r#"(AccessDenied: The cap of "***" is exceeded)"#), "{error}");
 }
 
 /// Returns temporary credentials of MinIO that allow only these actions.
@@ -208,70 +90,204 @@ fn session(server: &Server, actions: &[&str]) -> Access {
     Access { storage, is_read_only: false, cache: None }
 }
 
-#[test]
-fn minio_accepts_session_tokens() {
-    let server = Server::minio(LOCAL);
-    session(&server, &["s3:*"]).probe().unwrap();
-}
+mod full {
+    use super::*;
 
-#[test]
-fn keys_of_minio_that_cannot_delete_or_write_do_all_the_rest() {
-    let server = Server::minio(LOCAL);
-    let site = Site::with(|_| session(&server, &["s3:GetObject", "s3:ListBucket", "s3:PutObject"]));
-    assert!(matches!(site.access.probe(), Ok(Deletion::Refused(_))));
-    site.random_file("file", "1M");
-    let old = [site.save()];
-    site.random_file("file", "1M");
-    let id = site.save();
-    let objects = || ["packs", "index", "snapshots"].map(|kind| site.restic(&format!("list {kind}")));
-    let before = objects();
-    let reader = Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
-    for user in [&site, &reader] {
-        assert!(matches!(
-            user.open().prune(&[], DAY, restic::Room::Doubtful, quiet()),
-            Ok(Deletion::Refused(_))
-        ));
-        assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
-        assert_eq!(user.access.unlock(PASSWORD).unwrap(), site.key);
-        assert_eq!(user.check(), "");
-        user.assert_restores(&id);
-    }
-    assert_eq!(objects(), before);
-}
+    mod needs_backups {
+        use super::*;
 
-#[test]
-fn pruning_of_a_full_garage_can_stop_at_any_request() {
-    let server = Server::garage(LOCAL);
-    let proxy = Proxy::start(LOCAL, server.address);
-    let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
-    site.random_file("kept", "10K");
-    site.save();
-    let old = ["1K", "2K"].map(|size| {
-        site.random_file("file", size);
-        site.save()
-    });
-    site.shell("mv file ..");
-    let id = site.save();
-    let packs = || site.restic("list packs").lines().count();
-    let before = packs();
-    let full = Fault::Error { method: "PUT", status: 403, code: "QuotaExceeded", message: "" };
-    for requests in 1.. {
-        let repository = site.open();
-        let mut faults = vec![full; proxy.requests() + requests];
-        faults.extend([Fault::Status(300); 1000]);
-        proxy.inject(&faults);
-        let error = repository.prune(&old, DAY, restic::Room::Doubtful, quiet()).unwrap_err();
-        proxy.inject(&[]);
-        site.assert_restores(&id);
-        if error.to_string().contains("QuotaExceeded") {
-            break;
+        #[test]
+        fn recent_restic_restores_raw_link_targets_from_a_folder() {
+            check_round_trip(&Site::new(), RAW_TARGET);
+        }
+
+        #[test]
+        fn restic_restores_equal_trees_from_garage_under_a_prefix() {
+            let server = Server::garage(LOCAL);
+            check_round_trip(
+                &Site::with(|_| s3(&format!("{}/team/data/", server.url()), SECRET_KEY)),
+                RAW_TARGET,
+            );
+        }
+
+        #[test]
+        fn restic_restores_equal_trees_from_minio() {
+            let server = Server::minio(LOCAL);
+            check_round_trip(&Site::with(|_| s3(&server.url(), SECRET_KEY)), RAW_TARGET);
+        }
+
+        #[test]
+        fn temporary_faults_of_garage_are_retried_and_refusals_are_errors() {
+            let server = Server::garage(LOCAL);
+            let proxy = Proxy::start(LOCAL, server.address);
+            let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
+            site.shell("for i in {1..500}; do echo $i >$i; done");
+            let slow = Fault::Slow { bytes_per_second: 125_000 };
+            proxy.inject(&[Fault::Status(429), slow, Fault::Status(503), slow, Fault::CutOff, slow]);
+            let (seen, before) = (proxy.clone(), AtomicUsize::new(0));
+            let saved = site.try_save(hook(move |event| match event {
+                Event::Freeze => before.store(seen.requests(), Relaxed),
+                Event::Thaw => assert_eq!(before.load(Relaxed), seen.requests()),
+                Event::Progress => {}
+            }));
+            proxy.inject(&[]);
+            let before = proxy.requests();
+            site.assert_restores(&saved.unwrap().id);
+            assert!(proxy.requests() - before < 20);
+
+            site.random_file("new", "1M");
+            let repository = site.open();
+            let refused = site.try_save(hook(move |event| {
+                if event == Event::Thaw {
+                    proxy.inject(&[Fault::Status(403)])
+                }
+            }));
+            assert!(matches!(refused, Err(Error::Storage { .. })), "{refused:?}");
+            assert!(matches!(repository.check(0, 1, quiet()), Err(Error::Storage { .. })));
+            let message = s3(&server.url(), "wrong").probe().unwrap_err().to_string();
+            assert!(message.contains("check both keys") && !message.contains(ACCESS_KEY), "{message}");
+        }
+
+        #[test]
+        fn listings_of_garage_continue_after_the_first_page() {
+            let server = Server::garage(LOCAL);
+            // These names precede that of the probe's object.
+            let url = format!("{}/probe/keys/-[1-1001]", server.url());
+            let (scope, user) = (format!("aws:amz:{REGION}:s3"), format!("{ACCESS_KEY}:{SECRET_KEY}"));
+            let put = ["-fsS", "-XPUT", "-dx", "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"];
+            run(Command::new("curl").args(put).args(["--aws-sigv4", &scope, "--user", &user, &url]));
+            s3(&server.url(), SECRET_KEY).probe().unwrap();
+        }
+
+        #[test]
+        fn minio_corrects_a_wrong_clock() {
+            if let Ok(url) = std::env::var("BUCKET_URL") {
+                return assert_eq!(s3(&url, SECRET_KEY).probe(), Ok(Deletion::Allowed));
+            }
+            let server = Server::minio(LOCAL);
+            let mut command = Command::new("faketime");
+            command.args(["--exclude-monotonic", "-f", "-3d"]).arg(std::env::current_exe().unwrap());
+            assert!(
+                run(command.arg("minio_corrects_a_wrong_clock").env("BUCKET_URL", server.url()))
+                    .contains("1 passed")
+            );
+        }
+
+        #[test]
+        fn garage_and_minio_serve_the_same_repository_at_both_kinds_of_address() {
+            let servers = [Server::garage(LOCAL), Server::minio(LOCAL)];
+            Site::new().shell(&format!(
+                "echo 127.0.0.1 localhost {BUCKET}.{DOMAIN} >hosts; mount --bind hosts /etc/hosts"
+            ));
+            for server in servers {
+                for prefix in ["", "/backups", "/team/data/"] {
+                    let by_host = s3(
+                        &format!("http://{BUCKET}.{DOMAIN}:{}{prefix}", server.address.port()),
+                        SECRET_KEY,
+                    );
+                    by_host.probe().unwrap();
+                    let site = Site::with(|_| by_host);
+                    site.random_file("file", "1K");
+                    let id = site.save();
+                    Site { access: s3(&format!("{}{prefix}", server.url()), SECRET_KEY), ..site }
+                        .assert_restores(&id);
+                }
+                s3(&format!("http://{}", server.address), SECRET_KEY).probe().unwrap_err();
+            }
+        }
+
+        #[test]
+        fn minio_works_behind_the_demands_and_temporary_errors_of_aws() {
+            let server = Server::minio(LOCAL);
+            let proxy = Proxy::start(LOCAL, server.address);
+            let access = s3(&proxy.url(), SECRET_KEY);
+            for fault in [Fault::ObjectLock, Fault::Redirect(server.address)] {
+                proxy.inject(&[fault]);
+                access.probe().unwrap();
+            }
+            for (status, code) in [(409, "OperationAborted"), (400, "IncompleteBody")] {
+                let mut faults =
+                    vec![Fault::Error { method: "PUT", status, code, message: "" }; proxy.requests() + 2];
+                faults.extend([Fault::None; 20]);
+                proxy.inject(&faults);
+                access.probe().unwrap();
+            }
+            proxy.inject(&[Fault::Redirect(proxy.address)]);
+            assert!(access.probe().unwrap_err().to_string().contains("307"));
+
+            let message = format!("The cap of &quot;{ACCESS_KEY}&quot;\nis exceeded").leak();
+            proxy.inject(&[Fault::Error { method: "PUT", status: 403, code: "AccessDenied", message }]);
+            let error = access.probe().unwrap_err().to_string();
+            assert!(error.contains(r#"(AccessDenied: The cap of "***" is exceeded)"#), "{error}");
+        }
+
+        #[test]
+        fn minio_accepts_session_tokens() {
+            let server = Server::minio(LOCAL);
+            session(&server, &["s3:*"]).probe().unwrap();
+        }
+
+        #[test]
+        fn keys_of_minio_that_cannot_delete_or_write_do_all_the_rest() {
+            let server = Server::minio(LOCAL);
+            let site = Site::with(|_| session(&server, &["s3:GetObject", "s3:ListBucket", "s3:PutObject"]));
+            assert!(matches!(site.access.probe(), Ok(Deletion::Refused(_))));
+            site.random_file("file", "1M");
+            let old = [site.save()];
+            site.random_file("file", "1M");
+            let id = site.save();
+            let objects = || ["packs", "index", "snapshots"].map(|kind| site.restic(&format!("list {kind}")));
+            let before = objects();
+            let reader =
+                Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
+            for user in [&site, &reader] {
+                assert!(matches!(
+                    user.open().prune(&[], DAY, restic::Room::Doubtful, quiet()),
+                    Ok(Deletion::Refused(_))
+                ));
+                assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
+                assert_eq!(user.access.unlock(PASSWORD).unwrap(), site.key);
+                assert_eq!(user.check(), "");
+                user.assert_restores(&id);
+            }
+            assert_eq!(objects(), before);
+        }
+
+        #[test]
+        fn pruning_of_a_full_garage_can_stop_at_any_request() {
+            let server = Server::garage(LOCAL);
+            let proxy = Proxy::start(LOCAL, server.address);
+            let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
+            site.random_file("kept", "10K");
+            site.save();
+            let old = ["1K", "2K"].map(|size| {
+                site.random_file("file", size);
+                site.save()
+            });
+            site.shell("mv file ..");
+            let id = site.save();
+            let packs = || site.restic("list packs").lines().count();
+            let before = packs();
+            let full = Fault::Error { method: "PUT", status: 403, code: "QuotaExceeded", message: "" };
+            for requests in 1.. {
+                let repository = site.open();
+                let mut faults = vec![full; proxy.requests() + requests];
+                faults.extend([Fault::Status(300); 1000]);
+                proxy.inject(&faults);
+                let error = repository.prune(&old, DAY, restic::Room::Doubtful, quiet()).unwrap_err();
+                proxy.inject(&[]);
+                site.assert_restores(&id);
+                if error.to_string().contains("QuotaExceeded") {
+                    break;
+                }
+            }
+            assert_eq!(packs(), before - 2);
+            site.restic(&format!("restore {id} --verify --target out"));
+            assert_eq!(site.check(), "");
+            site.shell("mv ../file .");
+            site.assert_restores(&site.save());
+            site.prune(&[], DAY).unwrap();
+            site.restic("check --read-data");
         }
     }
-    assert_eq!(packs(), before - 2);
-    site.restic(&format!("restore {id} --verify --target out"));
-    assert_eq!(site.check(), "");
-    site.shell("mv ../file .");
-    site.assert_restores(&site.save());
-    site.prune(&[], DAY).unwrap();
-    site.restic("check --read-data");
 }

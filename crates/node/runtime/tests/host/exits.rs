@@ -15,7 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("exits::init_reaps_orphans", init_reaps_orphans),
     ("exits::kill_ends_all_processes", kill_ends_all_processes),
     (
-        "exits::containers_are_killed_at_their_deadline_unless_it_is_postponed",
+        "exits::timed::containers_are_killed_at_their_deadline_unless_it_is_postponed",
         containers_are_killed_at_their_deadline_unless_it_is_postponed,
     ),
     (

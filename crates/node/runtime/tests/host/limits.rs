@@ -14,7 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
         exceeding_the_memory_limit_is_recorded_as_an_oom_kill,
     ),
     ("limits::applications_can_survive_an_oom_kill", applications_can_survive_an_oom_kill),
-    ("limits::the_pids_limit_contains_a_fork_bomb", the_pids_limit_contains_a_fork_bomb),
+    ("limits::timed::the_pids_limit_contains_a_fork_bomb", the_pids_limit_contains_a_fork_bomb),
     ("limits::the_cpu_quota_slows_the_container_down", the_cpu_quota_slows_the_container_down),
     ("limits::usage_is_reported", usage_is_reported),
 ];

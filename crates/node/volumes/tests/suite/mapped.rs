@@ -78,67 +78,6 @@ impl Program {
     }
 }
 
-/// Without syncfs before the listing, the write after the page was sent would not set the ctime, and the final pass
-/// would miss it.
-#[test]
-fn writes_to_pages_that_were_writable_before_a_pass_are_found_after_it() {
-    let (_dir, source, target) = directories();
-    let file = source.join("database");
-    fs::write(&file, vec![0; 1 << 20]).unwrap();
-    let mut program = Program::start(ON_REQUEST, &file);
-    program.set(5000, 1);
-    let ctime = || fs::metadata(&file).unwrap().ctime();
-    wait_until("the ctime to be settled", || {
-        rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse).tv_sec > ctime() + 3
-    });
-    let directory = LocalVolume::open(&source).unwrap();
-    let mut copying = Copying::new(&target).unwrap();
-    let disturb = |moment| {
-        if moment == Moment::Sent {
-            program.set(5000, 2);
-        }
-        Ok(())
-    };
-    let disturbed = Disturbed { source: &directory, disturb: Mutex::new(disturb) };
-    copying.pass(&disturbed, Writers::Running).unwrap();
-    let last = copying.pass(&directory, Writers::Stopped).unwrap();
-    assert_eq!((last.changed, last.bytes_sent), (1, volumes::BLOCK_BYTES));
-    crate::snapshot::assert_equal(&source, &target);
-    program.stop();
-}
-
-/// A page that becomes writable between syncfs and the listing of its file can change again without a new ctime. So
-/// this ctime must not count as settled.
-#[test]
-fn writes_to_pages_that_became_writable_during_a_pass_are_found_after_it() {
-    let (_dir, source, target) = directories();
-    // Enough files for several batches. The last one is listed after the first batch was received.
-    for number in 0..5000 {
-        File::create(source.join(format!("file-{number}"))).unwrap();
-    }
-    let file = source.join("last");
-    fs::write(&file, vec![0; 1 << 20]).unwrap();
-    let mut program = Program::start(ON_REQUEST, &file);
-    let directory = LocalVolume::open(&source).unwrap();
-    let mut copying = Copying::new(&target).unwrap();
-    let mut value = 0;
-    let mut listed = 0;
-    let disturb = |moment| {
-        listed += u32::from(moment == Moment::Listed);
-        if moment == Moment::Sent || listed == 1 {
-            value += 1;
-            program.set(5000, value);
-        }
-        Ok(())
-    };
-    let disturbed = Disturbed { source: &directory, disturb: Mutex::new(disturb) };
-    copying.pass(&disturbed, Writers::Running).unwrap();
-    copying.pass(&directory, Writers::Stopped).unwrap();
-    assert!(listed > 1, "{listed} batch");
-    crate::snapshot::assert_equal(&source, &target);
-    program.stop();
-}
-
 #[test]
 fn a_directory_that_changes_without_pause_is_equal_after_the_final_pass() {
     let (_dir, source, target) = directories();
@@ -154,4 +93,69 @@ fn a_directory_that_changes_without_pause_is_equal_after_the_final_pass() {
     program.stop();
     copying.pass(&directory, Writers::Stopped).unwrap();
     crate::snapshot::assert_equal(&source, &target);
+}
+
+mod exclusive {
+    use super::*;
+
+    /// Without syncfs before the listing, the write after the page was sent would not set the ctime, and the final pass
+    /// would miss it.
+    #[test]
+    fn writes_to_pages_that_were_writable_before_a_pass_are_found_after_it() {
+        let (_dir, source, target) = directories();
+        let file = source.join("database");
+        fs::write(&file, vec![0; 1 << 20]).unwrap();
+        let mut program = Program::start(ON_REQUEST, &file);
+        program.set(5000, 1);
+        let ctime = || fs::metadata(&file).unwrap().ctime();
+        wait_until("the ctime to be settled", || {
+            rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse).tv_sec > ctime() + 3
+        });
+        let directory = LocalVolume::open(&source).unwrap();
+        let mut copying = Copying::new(&target).unwrap();
+        let disturb = |moment| {
+            if moment == Moment::Sent {
+                program.set(5000, 2);
+            }
+            Ok(())
+        };
+        let disturbed = Disturbed { source: &directory, disturb: Mutex::new(disturb) };
+        copying.pass(&disturbed, Writers::Running).unwrap();
+        let last = copying.pass(&directory, Writers::Stopped).unwrap();
+        assert_eq!((last.changed, last.bytes_sent), (1, volumes::BLOCK_BYTES));
+        crate::snapshot::assert_equal(&source, &target);
+        program.stop();
+    }
+
+    /// A page that becomes writable between syncfs and the listing of its file can change again without a new ctime. So
+    /// this ctime must not count as settled.
+    #[test]
+    fn writes_to_pages_that_became_writable_during_a_pass_are_found_after_it() {
+        let (_dir, source, target) = directories();
+        // Enough files for several batches. The last one is listed after the first batch was received.
+        for number in 0..5000 {
+            File::create(source.join(format!("file-{number}"))).unwrap();
+        }
+        let file = source.join("last");
+        fs::write(&file, vec![0; 1 << 20]).unwrap();
+        let mut program = Program::start(ON_REQUEST, &file);
+        let directory = LocalVolume::open(&source).unwrap();
+        let mut copying = Copying::new(&target).unwrap();
+        let mut value = 0;
+        let mut listed = 0;
+        let disturb = |moment| {
+            listed += u32::from(moment == Moment::Listed);
+            if moment == Moment::Sent || listed == 1 {
+                value += 1;
+                program.set(5000, value);
+            }
+            Ok(())
+        };
+        let disturbed = Disturbed { source: &directory, disturb: Mutex::new(disturb) };
+        copying.pass(&disturbed, Writers::Running).unwrap();
+        copying.pass(&directory, Writers::Stopped).unwrap();
+        assert!(listed > 1, "{listed} batch");
+        crate::snapshot::assert_equal(&source, &target);
+        program.stop();
+    }
 }

@@ -35,7 +35,7 @@ pub(super) async fn by_lsof(ends: Ends) -> Option<u32> {
 }
 
 #[cfg(test)]
-mod tests {
+mod needs_tools {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;

@@ -2,9 +2,10 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use tests::curl::Curl;
-
-use crate::one_machine::images::{run, start_with_busybox};
+use tests::{
+    curl::Curl,
+    images::{run, start_with_busybox},
+};
 
 const COMPOSE: &str = r#"
 name: shop

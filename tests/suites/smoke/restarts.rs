@@ -2,9 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use tests::{Cluster, cluster::kill_9, http, wait_for};
-
-use crate::one_machine::{ONE, PORT, hello};
+use tests::{
+    Cluster,
+    cluster::kill_9,
+    demo::{ONE, PORT, hello},
+    http, wait_for,
+};
 
 #[test]
 fn killed_container_is_restarted_immediately_and_reported() {
@@ -45,7 +48,8 @@ fn crashing_service_is_restarted_with_backoff() {
 
 #[test]
 fn logs_and_exec_reach_the_container() {
-    let cluster = Cluster::start();
+    let mut cluster = Cluster::prepare(&[]).with_whole_demo_image();
+    cluster.resume();
     assert_eq!(cluster.apply("web", &hello(2, ONE, "", "")).code, 0);
     let logs = wait_for("the log", Duration::from_secs(10), || {
         let logs = cluster.ok(&["logs", "web"]);

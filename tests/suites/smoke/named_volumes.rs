@@ -3,9 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use serde_json::Value;
-use tests::{Cluster, wait_for};
-
-use crate::one_machine::images::start_with_busybox;
+use tests::{Cluster, images::start_with_busybox, wait_for};
 
 const MANIFEST: &str = "\
 apiVersion: wharf/v1

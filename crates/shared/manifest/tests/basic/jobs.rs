@@ -134,26 +134,30 @@ fn schedule_text() -> impl Strategy<Value = String> {
     ]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
+mod timed {
+    use super::*;
 
-    #[test]
-    fn any_schedule_is_accepted_or_refused_with_its_line_quickly(cron in schedule_text()) {
-        let quoted: String = cron.chars().map(|c| format!("\\U{:08x}", u32::from(c))).collect();
-        let started = Instant::now();
-        let parsed = manifest::parse("a.yaml", &text("Job", &format!("schedule: \"{quoted}\"")));
-        // The slowest texts match no date, and take a fraction of a second in unoptimized builds.
-        prop_assert!(started.elapsed() < timing::promised(Duration::from_secs(10)), "{:?}", started.elapsed());
-        match parsed {
-            Ok(manifests) => {
-                let job = manifests.into_services().remove(0);
-                prop_assert_eq!(job.spec.schedule(), Some(&Schedule::new(&cron)));
-                prop_assert_eq!(Schedule::check_cron(&cron), Ok(()));
-            }
-            Err(errors) => {
-                let [problem] = errors.problems() else { panic!("{errors}") };
-                prop_assert_eq!(problem.at.as_ref().map(|at| at.line), Some(6));
-                prop_assert!(problem.help.is_some(), "{}", errors);
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_schedule_is_accepted_or_refused_with_its_line_quickly(cron in schedule_text()) {
+            let quoted: String = cron.chars().map(|c| format!("\\U{:08x}", u32::from(c))).collect();
+            let started = Instant::now();
+            let parsed = manifest::parse("a.yaml", &text("Job", &format!("schedule: \"{quoted}\"")));
+            // The slowest texts match no date, and take a fraction of a second in unoptimized builds.
+            prop_assert!(started.elapsed() < timing::promised(Duration::from_secs(10)), "{:?}", started.elapsed());
+            match parsed {
+                Ok(manifests) => {
+                    let job = manifests.into_services().remove(0);
+                    prop_assert_eq!(job.spec.schedule(), Some(&Schedule::new(&cron)));
+                    prop_assert_eq!(Schedule::check_cron(&cron), Ok(()));
+                }
+                Err(errors) => {
+                    let [problem] = errors.problems() else { panic!("{errors}") };
+                    prop_assert_eq!(problem.at.as_ref().map(|at| at.line), Some(6));
+                    prop_assert!(problem.help.is_some(), "{}", errors);
+                }
             }
         }
     }

@@ -116,29 +116,34 @@ fn durations_can_have_days() {
     assert_eq!(read(&text).into_services()[0].spec.template.restart.backoff.max.to_string(), "24h");
 }
 
-#[test]
-fn refuses_aliases_that_multiply_a_long_text() {
-    let long = "x".repeat(100_000);
-    let many: String = (0..5_000).map(|index| format!("    B{index}: *a\n")).collect();
-    let started = std::time::Instant::now();
-    let text = format!("{HEAD}  env:\n    A: &a {long}\n{many}");
-    let errors = manifest::parse("web.yaml", &text).unwrap_err().to_string();
-    assert!(errors.starts_with("error: the aliases up to here add more than 1048576 bytes"), "{errors}");
-    // The limit is one of the file, so many documents do not avoid it.
-    let status =
-        format!("status: {{a: &a [{}], b: [{}]}}\n---\n", ["1"; 100].join(", "), ["*a"; 90].join(", "));
-    let documents = (0..1_000).map(|index| HEAD.replace("web}", &format!("web-{index}}}")) + &status);
-    let errors = manifest::parse("web.yaml", &documents.collect::<String>()).unwrap_err().to_string();
-    assert!(errors.contains("100000 values"), "{errors}");
-    assert!(
-        started.elapsed() < timing::promised(std::time::Duration::from_secs(10)),
-        "{:?}",
-        started.elapsed()
-    );
-    let name = "n".repeat(500_000);
-    let fields: String = (0..9_000).map(|index| format!("      x{index}: 1\n")).collect();
-    let errors = manifest::parse("web.yaml", &format!("{HEAD}  env:\n    {name}:\n{fields}")).unwrap_err();
-    assert!(errors.to_string().len() < 100_000);
-    let few = format!("{HEAD}  env:\n    A: &a {long}\n    B: *a\n");
-    assert_eq!(variable(&few).len(), long.len());
+mod timed {
+    use super::*;
+
+    #[test]
+    fn refuses_aliases_that_multiply_a_long_text() {
+        let long = "x".repeat(100_000);
+        let many: String = (0..5_000).map(|index| format!("    B{index}: *a\n")).collect();
+        let started = std::time::Instant::now();
+        let text = format!("{HEAD}  env:\n    A: &a {long}\n{many}");
+        let errors = manifest::parse("web.yaml", &text).unwrap_err().to_string();
+        assert!(errors.starts_with("error: the aliases up to here add more than 1048576 bytes"), "{errors}");
+        // The limit is one of the file, so many documents do not avoid it.
+        let status =
+            format!("status: {{a: &a [{}], b: [{}]}}\n---\n", ["1"; 100].join(", "), ["*a"; 90].join(", "));
+        let documents = (0..1_000).map(|index| HEAD.replace("web}", &format!("web-{index}}}")) + &status);
+        let errors = manifest::parse("web.yaml", &documents.collect::<String>()).unwrap_err().to_string();
+        assert!(errors.contains("100000 values"), "{errors}");
+        assert!(
+            started.elapsed() < timing::promised(std::time::Duration::from_secs(10)),
+            "{:?}",
+            started.elapsed()
+        );
+        let name = "n".repeat(500_000);
+        let fields: String = (0..9_000).map(|index| format!("      x{index}: 1\n")).collect();
+        let errors =
+            manifest::parse("web.yaml", &format!("{HEAD}  env:\n    {name}:\n{fields}")).unwrap_err();
+        assert!(errors.to_string().len() < 100_000);
+        let few = format!("{HEAD}  env:\n    A: &a {long}\n    B: *a\n");
+        assert_eq!(variable(&few).len(), long.len());
+    }
 }

@@ -7,12 +7,12 @@ use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpListener,
     process::Command,
+    time::Duration,
 };
 
 use tests::{Cluster, Hosts, cluster::output_of, host::Host, hosts::FIRST_SERVER, http, wait_for};
 
-use crate::upgrade::{SOON, newest};
-
+const SOON: Duration = Duration::from_secs(60);
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/releases");
 /// 2026-12-27, the day after `40a9523/make` ran.
 const AFTER_FIRST_RELEASE: i64 = 1_798_329_600;
@@ -92,7 +92,30 @@ fn backup_of_588be823_is_restored() {
 
 #[test]
 fn off_site_backup_of_588be823_is_recovered_by_a_new_cluster() {
-    let hosts = host_with("588be823", &["data.tar.gz"], AFTER_RECORDING);
+    check_recovery("588be823");
+}
+
+#[test]
+fn disk_of_980c03c4_is_opened() {
+    check(
+        "980c03c4",
+        Server::Kept,
+        &[CHECKS_OF_B0025DF5, &[check_wiki, check_forum, check_off_site_backups]].concat(),
+    );
+}
+
+#[test]
+fn backup_of_980c03c4_is_restored() {
+    check("980c03c4", Server::Restored, &[CHECKS_OF_B0025DF5, &[check_wiki, check_forum]].concat());
+}
+
+#[test]
+fn off_site_backup_of_980c03c4_is_recovered_by_a_new_cluster() {
+    check_recovery("980c03c4");
+}
+
+fn check_recovery(release: &str) {
+    let hosts = host_with(release, &["data.tar.gz"], AFTER_RECORDING);
     let host = hosts.host(1);
     host.sh("tar -xf /srv/data.tar.gz srv/offsite srv/recovery.key && mkdir /srv/journal");
     host.found_cluster();
@@ -164,7 +187,11 @@ fn start_server(hosts: &Hosts) {
     hosts.host(1).start("server");
     wait_for("the newest feature level", SOON, || {
         let status = hosts.cluster.wharf(&["cluster", "status"]);
-        if status.stdout.contains(&format!("level    {}\n", newest())) { Ok(()) } else { Err(status) }
+        if status.stdout.contains(&format!("level    {}\n", model::FeatureLevel::NEWEST.0)) {
+            Ok(())
+        } else {
+            Err(status)
+        }
     });
 }
 
@@ -248,6 +275,19 @@ fn check_wiki(host: &Host) {
     wait_for_answer(8083, "/pages/start", "edited\n");
     wait_for_answer(8084, "/wiki.conf", "edited\n");
     check_written_files();
+}
+
+/// Checks a member, a hook, a container's own files, a route's rule, a mail receiver, the timeline and a deleted volume.
+fn check_forum(host: &Host) {
+    check_unchanged(host, "/srv/forum/compose.yaml");
+    wait_for_answer(8086, "/data/topics", "a topic\n");
+    wait_for_answer(8085, "/hook", "a hook\n");
+    wait_for_answer(8085, "/kept", "outside of volumes\n");
+    let visit = "curl -sS --noproxy '*' --cacert /srv/ca.pem --resolve forum.test:443:127.0.0.1 https://forum.test/old";
+    assert_eq!(host.sh(visit), "loaded image\n");
+    host.sh("wharf notify ls | grep ^mail && wharf events -A --timeline | grep forum");
+    host.sh("cd /srv/notes && wharf up -d && wharf volume adopt notes");
+    wait_for_answer(8087, "/data/notes", "a deleted note\n");
 }
 
 /// Restores a volume from the release's backup, and adds a backup to its repository.

@@ -5,9 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tests::{Cluster, load::Load, wait_for};
-
-use crate::one_machine::{ONE, PORT, TWO, hello};
+use tests::{
+    Cluster,
+    demo::{ONE, PORT, TWO, hello},
+    load::Load,
+    wait_for,
+};
 
 const PER_SECOND: u32 = 300;
 

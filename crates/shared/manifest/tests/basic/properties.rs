@@ -263,25 +263,29 @@ proptest! {
     }
 }
 
-#[test]
-fn parses_large_malicious_texts_quickly() {
-    let started = std::time::Instant::now();
-    let many = |part: &str| part.repeat((1 << 20) / part.len());
-    for text in [
-        many("["),
-        many("{a: "),
-        many("- "),
-        many("a: b\n"),
-        many("? "),
-        many("&a "),
-        many("'"),
-        many("!"),
-        many("\n"),
-        many("a"),
-    ] {
-        check_any_text(&text);
+mod timed {
+    use super::*;
+
+    #[test]
+    fn parses_large_malicious_texts_quickly() {
+        let started = std::time::Instant::now();
+        let many = |part: &str| part.repeat((1 << 20) / part.len());
+        for text in [
+            many("["),
+            many("{a: "),
+            many("- "),
+            many("a: b\n"),
+            many("? "),
+            many("&a "),
+            many("'"),
+            many("!"),
+            many("\n"),
+            many("a"),
+        ] {
+            check_any_text(&text);
+        }
+        check_any_text(&"x".repeat(manifest::MAX_FILE_BYTES + 1));
+        let took = started.elapsed();
+        assert!(took < timing::promised(std::time::Duration::from_secs(60)), "it took {took:?}");
     }
-    check_any_text(&"x".repeat(manifest::MAX_FILE_BYTES + 1));
-    let took = started.elapsed();
-    assert!(took < timing::promised(std::time::Duration::from_secs(60)), "it took {took:?}");
 }

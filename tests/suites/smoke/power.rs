@@ -76,17 +76,6 @@ fn service_returns_with_its_data_after_one_host_and_after_all_hosts_lose_power()
 }
 
 #[test]
-fn loss_of_power_keeps_only_synced_data() {
-    let hosts = Hosts::unjoined(1);
-    let host = hosts.host(1);
-    host.sh("echo kept >/srv/file; echo kept >/run/file; sync /srv/file /srv; echo lost >>/srv/file");
-    host.lose_power();
-    host.boot();
-    assert_eq!(host.sh("cat /srv/file"), "kept\n");
-    assert!(!host.path("/run/file").exists());
-}
-
-#[test]
 fn logs_of_the_previous_run_are_found_after_a_reboot() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));

@@ -11,7 +11,7 @@ fn hosts_report_each_other_while_only_small_packets_get_through() {
     let rules = "add table inet vpn; add chain inet vpn in { type filter hook input priority -400; }; \
                  add rule inet vpn in udp dport 7480 udp length > 1400 drop";
     hosts.run(2, "nft", &[rules]);
-    let applied = hosts.cluster.apply("hello", include_str!("../../../manifests/hello.yaml"));
+    let applied = hosts.cluster.apply("hello", include_str!("../../../../manifests/hello.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     let told = |problem: bool| {
         wait_for("what is said of the network", Duration::from_secs(90), || {

@@ -14,7 +14,8 @@ fn every_command_of_the_tour_works() {
     let commands: Vec<&str> = lines.into_iter().filter(|line| !line.is_empty() && *line != "sh").collect();
     assert!(commands.len() > 15, "{commands:#?}");
 
-    let cluster = Cluster::start();
+    let mut cluster = Cluster::prepare(&[]).with_whole_demo_image();
+    cluster.resume();
     let bin = cluster.folder().join("bin");
     fs::create_dir(&bin).expect("a folder");
     symlink(fs::canonicalize(program()).expect("the program"), bin.join("wharf")).expect("a link");

@@ -1,0 +1,169 @@
+//! The scenarios of `tests/scenario`, with their arguments for each suite.
+
+use std::process::Command;
+
+use tests::cluster::output_of;
+
+/// Runs a scenario, which starts its own hosts.
+fn passes(scenario: &str, arguments: &[&str]) {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario"));
+    let output = output_of(command.args([scenario, "--wharf"]).arg(tests::program()).args(arguments));
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+}
+
+mod needs_postgres {
+    use super::*;
+
+    #[test]
+    fn failover_of_postgres_loses_no_commit_with_the_power_of_the_primary() {
+        passes("failover", &["--rounds", "1"]);
+    }
+
+    mod waiting {
+        use super::*;
+
+        #[test]
+        #[ignore = "it takes half an hour: tests/run long"]
+        fn failover_of_postgres_needs_no_person_in_each_kind_of_fault() {
+            passes("failover", &["--first", "1", "--rounds", "14"]);
+        }
+    }
+
+    mod needs_backups {
+        use super::*;
+
+        #[test]
+        #[ignore = "it takes a quarter of an hour, and needs MinIO: tests/run long"]
+        fn failover_guide_adopts_and_restores_a_database_with_minio() {
+            passes("failover", &["--data", "100"]);
+        }
+
+        mod full {
+            use super::*;
+
+            #[test]
+            fn garage_keeps_uploads_through_updates_and_losses() {
+                passes("uploads", &[]);
+            }
+        }
+    }
+}
+
+mod needs_sites {
+    use super::*;
+
+    #[test]
+    fn site_gets_certificates_through_dns() {
+        passes("dns-challenges", &[]);
+    }
+
+    #[test]
+    fn site_gets_dns_records_at_both_providers() {
+        passes("dns-records", &["providers"]);
+    }
+
+    mod full {
+        use super::*;
+
+        #[test]
+        fn site_moves_from_nginx_without_a_failed_request() {
+            passes("move-site", &[]);
+        }
+
+        #[test]
+        fn site_moves_away_from_lost_and_drained_hosts_in_dns() {
+            passes("dns-records", &["failures"]);
+        }
+
+        #[test]
+        fn site_moves_to_a_recovered_cluster_only_on_request() {
+            passes("dns-records", &["recovery"]);
+        }
+    }
+}
+
+mod full {
+    use super::*;
+
+    mod needs_oracle {
+        use super::*;
+
+        /// These seeds have a folder of a host, a `VOLUME` and a shared named volume.
+        #[test]
+        fn oracle_finds_no_silent_difference_from_docker_compose() {
+            passes("oracle", &["--first", "7059", "--sequences", "4"]);
+        }
+
+        #[test]
+        fn oracle_explains_each_difference_that_a_program_sees() {
+            passes("surroundings", &[]);
+        }
+    }
+}
+
+mod needs_wordpress {
+    use super::*;
+
+    #[test]
+    #[ignore = "it needs the packages of WordPress and MariaDB: tests/run long"]
+    fn wordpress_keeps_a_post_and_an_upload() {
+        passes("wordpress", &[]);
+    }
+}
+
+mod needs_backends {
+    use super::*;
+
+    #[test]
+    #[ignore = "it needs the packages of PostgreSQL, RabbitMQ and etcd: tests/run long"]
+    fn backends_keep_their_data_through_the_commands_of_compose() {
+        passes("backends", &[]);
+    }
+}
+
+mod needs_backups {
+    use super::*;
+
+    /// Together, these seeds take every kind of step.
+    #[test]
+    #[ignore = "it takes a quarter of an hour, and needs MinIO: tests/run long"]
+    fn life_of_a_project_with_backups_in_minio_matches_the_model() {
+        passes("life", &["--first", "2267", "--sequences", "6"]);
+    }
+}
+
+mod needs_applications {
+    use super::*;
+
+    mod waiting {
+        use super::*;
+
+        #[test]
+        #[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+        fn outside_client_fails_only_while_wharf_reports_a_problem() {
+            passes("outages", &["--part", "1/2"]);
+        }
+
+        #[test]
+        #[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+        fn outside_client_fails_only_while_wharf_reports_a_problem_in_the_other_faults() {
+            passes("outages", &["--part", "2/2"]);
+        }
+
+        #[test]
+        #[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+        fn outside_client_with_rare_errors_causes_no_problem_and_no_rollback() {
+            passes("calm", &[]);
+        }
+
+        mod needs_backups {
+            use super::*;
+
+            #[test]
+            #[ignore = "it needs PostgreSQL and MinIO: tests/run long"]
+            fn outside_client_follows_the_guides_with_minio() {
+                passes("follow", &[]);
+            }
+        }
+    }
+}
