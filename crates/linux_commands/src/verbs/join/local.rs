@@ -37,6 +37,7 @@ pub async fn join(socket: &Path, data: &Path) -> Result<(), Failure> {
     if answer.servers.iter().all(is_local) || cluster.flatten().is_some_and(|own| own != bundle.cluster()) {
         return Ok(());
     }
+    std::fs::create_dir_all(data).or_cannot("create", data)?;
     let path = agent::Config::servers_path(data);
     agent::write_servers(&path, &answer.servers).or_cannot("write", &path)?;
     let staging = Staging::begin(data)?;
