@@ -470,21 +470,16 @@ fn links_of_documents_and_messages_lead_to_existing_pages() {
 
 #[test]
 fn the_two_commands_of_the_readme_share_their_libraries() {
-    let libraries = |selection: &str| {
+    // `cargo tree` misses the features of build scripts' libraries, and the graph of units is not stable yet.
+    let libraries = |command: &[&str]| {
         let mut cargo = std::process::Command::new(env!("CARGO"));
-        cargo.args([
-            "tree",
-            "--frozen",
-            "--features=wharf/try",
-            "--prefix=none",
-            "--format={p} {f}",
-            selection,
-        ]);
-        let tree = tests::cluster::output_of(cargo.current_dir(crates()));
-        assert_eq!(tree.code, 0, "{tree:#?}");
-        BTreeSet::from_iter(tree.stdout.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
+        cargo.args(command).args(["--frozen", "--features=wharf/try", "--unit-graph", "-Zunstable-options"]);
+        let output = tests::cluster::output_of(cargo.env("RUSTC_BOOTSTRAP", "1").current_dir(crates()));
+        let graph: serde_json::Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
+        let units = graph["units"].as_array().expect("units").iter();
+        BTreeSet::from_iter(units.map(|unit| format!("{} {}", unit["pkg_id"], unit["features"])))
     };
-    let built_twice = &libraries("--edges=no-dev") - &libraries("--workspace");
+    let built_twice = &libraries(&["build"]) - &libraries(&["test", "--workspace"]);
     assert!(
         built_twice.is_empty(),
         "add the features that tests give these to `try` of wharf: {built_twice:#?}"
