@@ -6,9 +6,12 @@ use serde_json::json;
 
 use crate::{archive, busybox, host::Host, wait_for};
 
-/// The keys that `*idle` stands for in each file: a service that does nothing.
-const ANCHORS: &str =
-    "x-idle: &idle {image: 'box:1', command: sleep 9999, stop_grace_period: 0s, restart: always}\n";
+/// In each file, `*idle` stands for a service that does nothing. `*brief` is one whose deploys are not watched for
+/// crashes, for tests of other subjects.
+const ANCHORS: &str = "\
+x-idle: &idle {image: 'box:1', command: sleep 9999, stop_grace_period: 0s, restart: always}
+x-brief: &brief {<<: *idle, x-wharf: {update: {minReady: 1s, watch: 0s}}}
+";
 
 #[derive(Debug)]
 pub struct Project<'a>(pub &'a Host);

@@ -15,7 +15,7 @@ fn services(image: &str, settings: &str) -> String {
     image: {image}
     environment: {{PASSWORD: hunter2}}
     volumes: ['data:/data', './files:/files', 'cache:/cache']
-    x-wharf: {{update: {{minReady: 0s}}, backup: {{exclude: [cache], {settings}}}}}
+    x-wharf: {{update: {{minReady: 0s, watch: 0s}}, backup: {{exclude: [cache], {settings}}}}}
 volumes: {{data: {{}}, cache: {{}}}}"
     )
 }

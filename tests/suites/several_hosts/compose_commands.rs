@@ -9,7 +9,7 @@ use tests::{Hosts, archive, busybox, project::Project, registry::Registry};
 fn exec_has_the_input_the_whole_output_and_the_lifetime_of_docker() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
-    shop.write("\n  my_db: {<<: *idle, volumes: ['./dumps:/dumps:ro']}");
+    shop.write("\n  my_db: {<<: *brief, volumes: ['./dumps:/dumps:ro']}");
     shop.ok("mkdir dumps; echo old >dumps/all; echo FROM_FILE=f >.env; wharf compose up -d");
     let exec = "wharf compose exec";
 
@@ -55,8 +55,8 @@ fn run_has_the_present_files_and_the_access_of_its_service_and_leaves_that_alone
     let shop = Project::on(hosts.host(1));
     shop.write(
         "
-  db: {<<: *idle, command: busybox httpd -f -p 80 -h /etc, networks: [back]}
-  other: {<<: *idle, networks: [front]}
+  db: {<<: *brief, command: busybox httpd -f -p 80 -h /etc, networks: [back]}
+  other: {<<: *brief, networks: [front]}
   app:
     <<: *idle
     environment: {RELEASE: '${RELEASE:-1}'}
@@ -137,7 +137,7 @@ fn pull_build_and_push_change_nothing_that_runs_and_the_next_up_takes_their_imag
         |name, number| fs::write(host.path("/srv/next.tar"), release(name, number)).expect("a file");
     let image = publish(1);
     shop.write(&format!(
-        "\n  pulled: {{<<: *idle, image: '{image}'}}\n  built: {{<<: *idle, image: 'own:1', build: .}}"
+        "\n  pulled: {{<<: *brief, image: '{image}'}}\n  built: {{<<: *brief, image: 'own:1', build: .}}"
     ));
     fs::write(host.path("/srv/docker"), BUILDER).expect("a file");
     shop.ok("echo FROM scratch >Dockerfile; chmod +x ../docker");
@@ -170,12 +170,12 @@ fn pull_build_and_push_change_nothing_that_runs_and_the_next_up_takes_their_imag
     shop.ok("wharf compose down --rmi all pulled; wharf compose up -d --pull always pulled");
     publish(3);
     assert_eq!(releases("wharf compose down; wharf compose up -d"), "5 4, 4\n");
-    shop.write(&format!("\n  pulled: {{<<: *idle, image: '{}'}}", image.replace("latest", "none")));
+    shop.write(&format!("\n  pulled: {{<<: *brief, image: '{}'}}", image.replace("latest", "none")));
     shop.says("wharf compose pull", 1, &["app:none"]);
     shop.says("wharf compose pull --ignore-pull-failures", 0, &["app:none"]);
 
     // A build would decide the next image of a service that the role may not deploy.
-    shop.write(&format!("\n  both: {{<<: *idle, image: '{image}', build: ., cap_add: [SYS_PTRACE]}}"));
+    shop.write(&format!("\n  both: {{<<: *brief, image: '{image}', build: ., cap_add: [SYS_PTRACE]}}"));
     shop.ok("wharf compose pull; wharf compose up -d --remove-orphans --change-mounts");
     assert_eq!(shop.ok("wharf compose exec both sh -c 'echo $RELEASE'"), "3\n");
     let as_ci = "WHARF_TOKEN=$(wharf token create job --role ci -n shop) PATH=/srv:$PATH HOME=/srv";
@@ -235,7 +235,7 @@ fn up_down_and_the_lists_treat_the_containers_that_docker_would() {
     shop.ok(": >/srv/log/ends; wharf compose down db");
     assert_eq!(shop.ok("xargs </srv/log/ends"), "web web db\n");
     assert_eq!(listed("-a --services"), "backup\n");
-    shop.write("\n  sick: {<<: *idle, healthcheck: {test: 'false', interval: 1s}}");
+    shop.write("\n  sick: {<<: *brief, healthcheck: {test: 'false', interval: 1s}}");
     let kill = "until wharf compose ps --services | grep -q sick; do :; done; wharf compose kill sick";
     shop.says(&format!("wharf compose up --wait & {kill}; wait $!"), 7, &["was stopped during its rollout"]);
     assert_eq!(shop.ok("cd /; wharf compose -p shop down >&2; wharf get services -n shop -o name"), "");
@@ -255,7 +255,7 @@ fn containers_have_the_variables_input_anonymous_volumes_and_names_of_docker() {
     command: sh -c 'echo $$PATH; cat'
     environment: [PATH]
     ports: ['8080:80']
-  tool: {<<: *idle, read_only: true, container_name: named, volumes: [/bin]}",
+  tool: {<<: *brief, read_only: true, container_name: named, volumes: [/bin]}",
     );
     shop.ok("env -u PATH $(command -v wharf) compose up -d");
     shop.says("wharf compose logs", 0, &["my_app-1  | /usr/local/sbin:"]);
@@ -314,7 +314,7 @@ fn commands_say_where_files_and_shared_replicas_differ_from_docker() {
     let shop = Project::on(hosts.host(1));
     shop.write(
         "
-  db: {<<: *idle, volumes: ['./conf:/conf:ro', '${DATA:-./data}:/data']}
+  db: {<<: *brief, volumes: ['./conf:/conf:ro', '${DATA:-./data}:/data']}
   exporter: {<<: *idle, network_mode: 'service:db'}",
     );
     shop.ok("echo a >conf; wharf compose up -d");

@@ -1,4 +1,4 @@
-//! Compose projects after their first deploy, on hosts with separate disks and with default settings.
+//! Compose projects after their first deploy, on hosts with separate disks.
 
 use tests::{Hosts, project::Project};
 
@@ -8,8 +8,8 @@ fn host_folder_keeps_its_services_until_it_is_converted() {
     let shop = Project::on(hosts.host(1));
     hosts.host(2).sh("mkdir /srv/db; echo stale >/srv/db/rows");
     hosts.host(3).sh("mkdir /srv/db; echo one >/srv/db/rows");
-    let db = "\n  db: {<<: *idle, volumes: ['/srv/db:/data'], environment: [V]}";
-    shop.write(&format!("{db}\n  dump: {{<<: *idle, volumes: ['/srv/db/dumps:/dumps']}}"));
+    let db = "\n  db: {<<: *brief, volumes: ['/srv/db:/data'], environment: [V]}";
+    shop.write(&format!("{db}\n  dump: {{<<: *brief, volumes: ['/srv/db/dumps:/dumps']}}"));
     shop.says("wharf up -d", 1, &["content on the nodes host-2, host-3"]);
     hosts.host(2).sh("mv /srv/db /srv/stale");
     shop.ok("wharf up -d; V=2 wharf up -d; wharf compose run -T db sh -c 'echo two >>/data/rows'");
@@ -131,7 +131,7 @@ fn project_files_tie_nothing_to_a_host_until_a_container_writes_to_them() {
     command: sh -c 'busybox chown -R 33 /site; exec sleep 9999'
     scale: 2
     volumes: ['./site:/site', './app.conf:/site/app.conf']
-  tool: {<<: *idle, volumes: ['./site:/site']}",
+  tool: {<<: *brief, volumes: ['./site:/site']}",
     );
     shop.ok(
         "mkdir -p site/install; echo 1 | tee app.conf site/index site/install/index; git init -q; git add .",
@@ -173,7 +173,7 @@ fn projects_stay_apart_unless_they_name_one_network() {
     let on_edge = |name: &str| {
         shop.write(&format!(
             "
-  {name}: {{<<: *idle, command: 'busybox httpd -f -p 80 -h /etc', networks: [edge], volumes: ['./d:/d']}}
+  {name}: {{<<: *brief, command: 'busybox httpd -f -p 80 -h /etc', networks: [edge], volumes: ['./d:/d']}}
 networks: {{edge: {{external: true}}}}"
         ));
     };
@@ -246,8 +246,10 @@ fn folders_follow_the_data_and_are_not_guessed_while_a_host_is_silent() {
     hosts.host(2).sh("mkdir -p /srv/all/certs /srv/other; touch /srv/all/certs/key /srv/other/rows");
     hosts.host(3).sh("mkdir -p /srv/all/certs /srv/all/db; touch /srv/all/certs/key /srv/all/db/rows");
     let write = |second: &str| {
-        let backup = "backup: {<<: *idle, volumes: ['/srv/all:/all:ro']}";
-        shop.write(&format!("\n  {backup}\n  db: {{<<: *idle, volumes: ['/srv/all/db:/data', '{second}']}}"));
+        let backup = "backup: {<<: *brief, volumes: ['/srv/all:/all:ro']}";
+        shop.write(&format!(
+            "\n  {backup}\n  db: {{<<: *brief, volumes: ['/srv/all/db:/data', '{second}']}}"
+        ));
     };
     write("/srv/other:/other");
     shop.says("wharf up -d", 1, &["/srv/other on node host-2", "on node host-3 too"]);
@@ -326,10 +328,10 @@ fn services_spread_beside_a_reservation_and_changes_name_only_what_differs() {
     let shop = Project::on(hosts.host(1));
     shop.write(
         "
-  large: {<<: *idle, mem_reservation: 256m}
-  clock: {<<: *idle, container_name: clock, env_file: clock.env}
-  one: *idle
-  two: *idle",
+  large: {<<: *brief, mem_reservation: 256m}
+  clock: {<<: *brief, container_name: clock, env_file: clock.env}
+  one: *brief
+  two: *brief",
     );
     shop.ok("printf 'LEVEL=1\\nTOKEN=a' >clock.env; wharf up -d large; wharf up -d");
     assert_eq!(shop.nodes(""), "host-1 host-1 host-2 host-2");

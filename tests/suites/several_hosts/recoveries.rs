@@ -12,7 +12,7 @@ const SHOP: &str = r"
     command: sh -c 'sleep 2; busybox date +%s >/listens; exec sleep 9999'
     healthcheck: {test: 'cat /listens', interval: 1s, start_period: 5m}
     volumes: ['data:/data']
-    x-wharf: {update: {minReady: 0s}}
+    x-wharf: {update: {minReady: 0s, watch: 0s}}
   migrate:
     image: box:1
     command: sh -c 'echo v${V:-1} >>/data/rows'
@@ -22,7 +22,7 @@ const SHOP: &str = r"
     <<: *idle
     command: sh -c 'busybox date +%s >/started; exec sleep 9999'
     depends_on: {migrate: {condition: service_completed_successfully}}
-    x-wharf: {update: {minReady: 0s}}
+    x-wharf: {update: {minReady: 0s, watch: 0s}}
 volumes: {data: {}}";
 
 fn deploy(hosts: &Hosts) -> Project<'_> {
