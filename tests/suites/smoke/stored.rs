@@ -286,7 +286,8 @@ fn check_forum(host: &Host) {
     let visit = "curl -sS --noproxy '*' --cacert /srv/ca.pem --resolve forum.test:443:127.0.0.1 https://forum.test/old";
     assert_eq!(host.sh(visit), "loaded image\n");
     host.sh("wharf notify ls | grep ^mail && wharf events -A --timeline | grep forum");
-    host.sh("cd /srv/notes && wharf up -d && wharf volume adopt notes");
+    // A restored cluster starts no empty volume beside that copy, because it may have been adopted after the backup.
+    host.sh("cd /srv/notes && { wharf up -d || [ $? = 6 ]; } && wharf volume adopt notes");
     wait_for_answer(8087, "/data/notes", "a deleted note\n");
 }
 
