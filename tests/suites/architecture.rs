@@ -291,10 +291,12 @@ fn declared_dependencies_are_used() {
     let (mut declared, mut unused) = (BTreeSet::new(), Vec::new());
     for package in packages {
         let Ok(manifest) = fs::read_to_string(package.join("Cargo.toml")) else { continue };
-        let sources = package.join("src");
-        let is_tests = package.starts_with(root.join("tests"));
+        let sources =
+            if package.starts_with(root.join("tests")) { package.clone() } else { package.join("src") };
+        // These only get features.
+        let for_try = manifest.lines().find(|line| line.starts_with("try = ")).unwrap_or_default();
         for (section, folder) in [
-            ("[dependencies]", if is_tests { &package } else { &sources }),
+            ("[dependencies]", &sources),
             (r#"[target.'cfg(target_os = "linux")'.dependencies]"#, &sources),
             ("[dev-dependencies]", &package),
             ("[build-dependencies]", &package),
@@ -302,7 +304,9 @@ fn declared_dependencies_are_used() {
             let files = rust_files(folder).into_iter().flat_map(with_included_files);
             let code: Vec<String> = files.map(|file| code(&file)).collect();
             for dependency in section_names(&manifest, section) {
-                if !code.iter().any(|code| uses(code, &dependency.replace('-', "_"))) {
+                if !for_try.contains(&dependency)
+                    && !code.iter().any(|code| uses(code, &dependency.replace('-', "_")))
+                {
                     unused.push(format!("{}: {section} {dependency}", package.display()));
                 }
                 declared.insert(dependency);
