@@ -18,7 +18,7 @@ use std::{
     future::Future,
     pin::{Pin, pin},
     task::{Context, Poll},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use backoff::Backoff;
@@ -28,7 +28,7 @@ use proto::{
     reason::{reason_of, refuse},
     v1::Reason,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{
     Code, Status,
     body::Body,
@@ -166,6 +166,7 @@ async fn send_with_retries(
     let mut backoff = BACKOFF;
     let mut reported = String::new();
     let mut ambiguous = None;
+    let mut leaderless_since = None;
     loop {
         let answer = match idempotency == Idempotent && pool.may_hedge() {
             true => send_hedged(pool, copy).await,
@@ -174,7 +175,11 @@ async fn send_with_retries(
         let may_succeed =
             is_retryable(&answer, idempotency, pool.has_several()) || is_patient && is_outage(&answer);
         let pause = backoff.next_pause();
-        if !may_succeed || began.elapsed() + pause > limit {
+        // A leader may have worked on the request for long, which must not use up the time for the election.
+        if answer.as_ref().is_ok_and(|answer| reason_of(answer.headers()) == Some(Reason::NoLeader)) {
+            leaderless_since.get_or_insert_with(Instant::now);
+        }
+        if !may_succeed || leaderless_since.unwrap_or(began).elapsed() + pause > limit {
             // That no server is reachable now must not hide that an earlier attempt may have been executed.
             return ambiguous
                 .filter(|_| matches!(answer, Err(RequestError::Unreachable(_))))

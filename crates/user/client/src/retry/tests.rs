@@ -28,6 +28,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 enum Behavior {
     Answers,
     Refuses(Reason),
+    StepsDownAfter(Duration),
     Silent,
     SilentAfterHeaders,
     FailsAfterHeaders(Reason),
@@ -44,6 +45,10 @@ impl Behavior {
         http::Response::new(match self {
             Behavior::Answers => Body::new(empty_message.with_trailers(ending(Status::ok("")))),
             Behavior::Refuses(reason) => return refuse(reason, "for this test").into_http(),
+            Behavior::StepsDownAfter(time) => {
+                sleep(time).await;
+                return refuse(Reason::NoLeader, "for this test").into_http();
+            }
             Behavior::Silent => std::future::pending().await,
             Behavior::SilentAfterHeaders => Body::new(StreamBody::new(
                 http_body_util::BodyStream::new(empty_message).chain(stream::pending()),
@@ -113,6 +118,13 @@ async fn leaves_a_server_that_has_no_leader() {
         timeout(TEST_TIMEOUT, fixture.client.delete(v1::DeleteRequest::default())).await.unwrap().unwrap();
         assert_eq!(fixture.requests(), [1, 1], "{first:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_a_request_whose_leader_steps_down_after_long_work() {
+    let mut fixture = Fixture::start(Behavior::StepsDownAfter(RETRY_TIMEOUT));
+    fixture.client.delete(v1::DeleteRequest::default()).await.unwrap();
+    assert_eq!(fixture.requests(), [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
