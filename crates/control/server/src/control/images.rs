@@ -147,7 +147,8 @@ impl Control {
         if let Some(images) = self.remove_pushed(&reference, &uses).await? {
             return Ok(v1::RemoveImageResponse { images });
         }
-        if demo::is_named_by(&reference) {
+        // Not if a node has the name: that would bring back the other tag, which the user may just have removed.
+        if demo::is_named_by(&reference) && view.observed.image_locations().of(&reference).next().is_none() {
             demo::create(&self.event_loop, &self.relays).await;
         }
         self.check_loaded_unused(&reference, &uses)?;
