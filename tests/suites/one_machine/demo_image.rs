@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use tests::{
     Cluster,
-    demo::{ONE, PORT, hello},
+    demo::{ONE, PORT, TWO, hello},
     http, wait_for,
 };
 
@@ -26,6 +26,10 @@ fn a_start_creates_no_image_and_a_list_has_that_of_the_present_build() {
     cluster = cluster.with_whole_demo_image();
     cluster.resume();
     assert_ne!(digests(&cluster), first);
+
+    cluster.ok(&["image", "rm", ONE]);
+    cluster.ok(&["image", "rm", TWO]);
+    assert!(!stores_image(&cluster), "the removal of one tag has brought back the other");
     cluster.end();
 }
 
