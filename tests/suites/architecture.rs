@@ -14,6 +14,7 @@ const GROUPS: [&str; 4] = ["user", "control", "node", "shared"];
 /// Pure crates and modules: state machines and functions without side effects.
 const PURE: &[&str] = &[
     "user/compose/src",
+    "user/deploy_planner/src",
     "control/certificates/src",
     "control/consensus/src",
     "control/data_planner/src",

@@ -117,10 +117,12 @@ pub enum Bug {
     HideFolder,
     /// The restart policy of a script does not reach the server.
     RestartScripts,
+    /// The option `atomic` of a release does not reach the server.
+    ForgetAtomic,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 57] = [
+    pub const ALL: [Bug; 58] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -178,5 +180,6 @@ impl Bug {
         Bug::EmptyRestore,
         Bug::HideFolder,
         Bug::RestartScripts,
+        Bug::ForgetAtomic,
     ];
 }

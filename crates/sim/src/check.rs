@@ -15,6 +15,7 @@
 //! - [`scripts`]: only deploys start a script again.
 //! - [`schedules`]: no scheduled time runs twice, or is dropped without an event.
 //! - [`migrations`]: replicas start only after their migration, and migrations do not overlap.
+//! - [`releases`]: atomic releases end, and leave their services on one commit.
 //! - [`stages`]: canary and blue-green rollouts keep their shares, pauses and baselines, and fail only bad releases.
 //! - [`global`]: exactly the eligible nodes end with a replica of a global service.
 //! - [`problems`]: a lasting outage has a problem, and a healthy cluster has none.
@@ -38,6 +39,7 @@ pub(crate) mod migrations;
 pub(crate) mod node_loss;
 pub(crate) mod primary;
 mod problems;
+pub(crate) mod releases;
 pub(crate) mod repairs;
 pub(crate) mod runs;
 pub(crate) mod schedules;

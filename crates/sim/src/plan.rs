@@ -7,6 +7,7 @@ mod data;
 mod draw;
 mod manifest;
 mod members;
+mod releases;
 mod request;
 mod sharing;
 mod stages;
@@ -384,6 +385,7 @@ impl Plan {
             (20, Plan::add_agent_outage),
             (15, Plan::add_hanging_service),
             (6, Plan::add_members),
+            (4, Plan::add_releases),
         ];
         for (one_in, add) in parts {
             let mut random = random.fork();

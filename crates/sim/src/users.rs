@@ -11,8 +11,8 @@ use manager::{
     RunRequest, View, VolumeRequest,
 };
 use model::{
-    Author, Declaration, Millis, ObjectKey, Requester, RestartWhen, RunCause, ServiceDeclaration, ServiceKey,
-    Timestamp, Version, VolumeKey,
+    Atomic, Author, Commit, Declaration, Millis, ObjectKey, ReleaseOptions, Requester, RestartWhen, RunCause,
+    ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey,
 };
 use store::Rejected;
 
@@ -24,6 +24,7 @@ use crate::{
         service::{Action, NOTE},
     },
     plan::{NodeAction, ServiceDraft, UserRequest, ci_binding, key},
+    trace::BEGINNING,
     values,
     world::{SimEvent, World},
 };
@@ -142,6 +143,18 @@ impl World {
             UserRequest::Read | UserRequest::Members(_) => unreachable!("{} is no request", what.describe()),
             UserRequest::Plain(request) => request,
             UserRequest::Apply(writes) => apply(self.declarations(planned, writes, None)),
+            UserRequest::Release { commit, drafts } => {
+                let atomic = Atomic { timeout: Millis::from_secs(90), ..Atomic::default() };
+                let options = ReleaseOptions {
+                    commit: Some(Commit { id: commit, at: BEGINNING }),
+                    atomic: (!self.cx.has(Bug::ForgetAtomic)).then_some(atomic),
+                };
+                Request::Release {
+                    declarations: self.declarations(0, drafts, None),
+                    options,
+                    newest_known: None,
+                }
+            }
             UserRequest::Create(service, draft) => {
                 let expects = (!self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
                 apply(self.declarations(planned, vec![(service, draft)], expects))

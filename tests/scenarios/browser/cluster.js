@@ -19,7 +19,7 @@ export const ROLLED_BACK = 3;
 export const AWAITS_PROMOTION = 10;
 
 /** The pages that need no object. */
-export const LISTS = ["/", "/services", "/jobs", "/routes", "/volumes", "/configs", "/images", "/nodes", "/events", "/audit"];
+export const LISTS = ["/", "/services", "/jobs", "/releases", "/routes", "/volumes", "/configs", "/images", "/nodes", "/events", "/audit"];
 /** The pages of the objects in healthy.yaml. */
 export const DETAILS = [
   ...["", "/logs", "/history", "/events"].map((tab) => `/services/shop/web${tab}`),

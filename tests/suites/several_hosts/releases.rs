@@ -33,7 +33,7 @@ fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem
     shop.says("wharf describe config page", 0, &["echo 200", "rolled back"]);
     // CI tries again, and then runs the printed command.
     shop.ok(&format!("$({bad} 2>&1 | sed -n 's/^to take back.*: //p') --wait; V=1 wharf diff -f ."));
-    shop.says(&format!("{bad} --atomic"), 3, &["taking back"]);
+    shop.says(&format!("{bad} --atomic"), 3, &["has failed, and was taken back"]);
     shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V='1'", "v1\n200"]);
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 

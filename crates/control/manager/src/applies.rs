@@ -127,10 +127,10 @@ impl<C: Codec> Manager<C> {
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
             spec.template = spec.template.to_inner().with_checkouts_of(Some(&same.template)).into();
         }
-        let is_name =
-            |text: &String| text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-        let author =
-            self.author().map(|author| Author { commit: release.and(commit).filter(is_name), ..author });
+        let author = self.author().map(|author| Author {
+            commit: release.and(commit).filter(|id| model::Commit::is_id(id)),
+            ..author
+        });
         let schedule_from = spec.schedule().map(|_| self.clock.wall());
         Ok(Apply {
             service,

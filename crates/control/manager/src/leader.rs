@@ -48,6 +48,7 @@ pub(crate) struct Leader {
     /// Whether a transfer of volumes may have reached its next phase.
     pub(crate) are_volumes_dirty: bool,
     pub(crate) nodes: Nodes,
+    pub(crate) doubts: crate::releases::Doubts,
     /// The last version of the state that had no running deadline. It saves a pass over all services in each tick.
     pub(crate) without_deadlines: Option<Version>,
 }
@@ -60,7 +61,7 @@ impl Leader {
     /// Converts all times after the cluster's time was set.
     pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
         self.timers.translate(&to);
-        self.progress_due.values_mut().for_each(|due| *due = to(*due));
+        self.progress_due.values_mut().chain(self.doubts.values_mut()).for_each(|at| *at = to(*at));
         self.rebalancing.due = self.rebalancing.due.map(&to);
         self.spreading.due = self.spreading.due.map(&to);
         self.nodes.translate(to);

@@ -284,6 +284,7 @@ impl<C: Codec> Manager<C> {
                 let now = self.clock.now();
                 self.replicate_image_names(now);
                 self.check_volumes(now);
+                self.advance_releases(now);
                 self.tick_membership();
             }
             Event::Request { id, request, requester } => {

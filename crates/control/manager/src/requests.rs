@@ -18,6 +18,7 @@ use crate::{
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
+    releases::Beginning,
     routes, running, value_warnings,
     volumes::Located,
 };
@@ -35,6 +36,7 @@ pub(crate) struct Change {
     pub(crate) grows: Option<Name>,
     pub(crate) moves: Vec<ReplicaMove>,
     pub(crate) is_dry_run: bool,
+    pub(crate) release: Option<model::ReleaseOptions>,
 }
 
 impl Change {
@@ -45,6 +47,16 @@ impl Change {
             change.commands.extend(command);
         }
         change
+    }
+
+    pub(crate) fn of_deletions(mut objects: Vec<ObjectKey>, at: Timestamp) -> Change {
+        objects.sort_by_key(|key| Reverse(key.kind().stage()));
+        let delete = |key| match key {
+            ObjectKey::Service(service) => Command::Delete { service, at },
+            ObjectKey::ValueSet(set) => Command::DeleteValueSet { set, at },
+            ObjectKey::Namespace(name) => Command::DeleteNamespace { name, at },
+        };
+        Change::of_objects(objects.into_iter().map(|key| (key.clone(), Some(delete(key)))))
     }
 }
 
@@ -113,7 +125,8 @@ impl<C: Codec> Manager<C> {
         ));
         let first = commands.len();
         commands.append(&mut change.commands);
-        let (before, prepared) = (self.proposed_state(), self.prepare(commands)?);
+        let of_release = change.release.clone().map(|options| (options, commands.clone()));
+        let (before, mut prepared) = (self.proposed_state(), self.prepare(commands)?);
         let after = prepared.last().map_or(before, |last| &last.after);
         self.check_result(&change, after)?;
         // After the checks, so that nodes are not asked about paths that the user may not mount.
@@ -126,9 +139,20 @@ impl<C: Codec> Manager<C> {
             ObjectKey::ValueSet(key) => Some(applied_value_set(key, before, after)),
             ObjectKey::Namespace(name) => Some(applied_namespace(name, before, after)),
         });
-        let mut reply = Reply { applied: applied.collect(), moves: change.moves };
+        let mut reply = Reply { applied: applied.collect(), moves: change.moves, release: None };
         if change.is_dry_run {
             self.add_forecast(after, &mut reply);
+        }
+        if let Some((options, mut commands)) = of_release {
+            match self.begin_release(now, options, after, &mut reply) {
+                Beginning::New(release) => {
+                    commands.insert(0, Command::PutRelease(release));
+                    prepared = self.prepare(commands)?;
+                    self.check_size(&prepared)?;
+                }
+                Beginning::Joined => prepared.clear(),
+                Beginning::Nothing => {}
+            }
         }
         if change.is_dry_run || prepared.is_empty() {
             return Ok(Some(reply));
@@ -146,15 +170,14 @@ impl<C: Codec> Manager<C> {
                 let objects = self.apply_changes(at, declarations)?;
                 Change { declared, surveys, is_dry_run: dry_run, ..Change::of_objects(objects) }
             }
-            Request::Delete { mut objects } => {
-                objects.sort_by_key(|key| Reverse(key.kind().stage()));
-                let delete = |key| match key {
-                    ObjectKey::Service(service) => Command::Delete { service, at },
-                    ObjectKey::ValueSet(set) => Command::DeleteValueSet { set, at },
-                    ObjectKey::Namespace(name) => Command::DeleteNamespace { name, at },
-                };
-                Change::of_objects(objects.into_iter().map(|key| (key.clone(), Some(delete(key)))))
+            Request::Release { declarations, options, newest_known } => {
+                let change = self.change(at, Request::Apply { declarations, dry_run: false })?;
+                newest_known.map_or(Ok(()), |known| self.check_newest(&change, known))?;
+                // During an upgrade, the client finishes its release by itself.
+                let is_stored = self.proposed_state().level() >= FeatureLevel::STORED_RELEASES;
+                Change { release: is_stored.then_some(options), ..change }
             }
+            Request::Delete { objects } => Change::of_deletions(objects, at),
             Request::Scale { service, replicas } => {
                 of(service.clone(), Command::Scale { service, replicas, at })
             }

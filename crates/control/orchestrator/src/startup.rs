@@ -10,7 +10,7 @@
 //! Exits of a command that does not exist or cannot be executed are never tolerated.
 //!
 //! `dependsOn` states the order explicitly: no new replica starts before the rollouts of those services have ended.
-//! The exceptions are in `early_start` and `watch`.
+//! The exceptions are in `early_start` and `watch`. `migrations` adds the waits that a release implies.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use model::{
     RevisionStatus, RolloutPhase, Service, ServiceKey, Timestamp,
 };
 
-use crate::{draft::Draft, early_start, watch};
+use crate::{draft::Draft, early_start, migrations, watch};
 
 /// How long exits are tolerated after the rollout of another service has ended. Longer than the restart backoff of a
 /// node at that point.
@@ -131,7 +131,7 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
             | RolloutPhase::RolledBack { at, .. } => ready_since = ready_since.max(Some(*at)),
         }
     }
-    Dependencies::Ready { since: ready_since }
+    migrations::progress(draft.state, draft.service, ready_since)
 }
 
 fn stages_have_begun(draft: &Draft<'_>) -> bool {

@@ -1,7 +1,7 @@
 //! Names the deploy that may have caused a problem, with the command that takes it back.
 
 use manager::View;
-use model::{EventKind, Millis, Release, RevisionNumber, Service, Timestamp};
+use model::{EventKind, LastRelease, Millis, RevisionNumber, Service, Timestamp};
 
 /// The time after a deploy in which crashes are attributed to it.
 const RECENT: Millis = Millis::from_secs(24 * 3_600);
@@ -12,7 +12,7 @@ pub(super) fn deploy(service: &Service, event: &EventKind) -> Option<String> {
     let key = &service.key;
     let option = match service.last_release {
         _ if to != service.revision => return None,
-        Some(Release { number, from: Some(before), to: after, .. }) if before != after && after == to => {
+        Some(LastRelease { number, from: Some(before), to: after, .. }) if before != after && after == to => {
             format!("--release={number}")
         }
         // A later apply has only scaled the service, or changed its settings.

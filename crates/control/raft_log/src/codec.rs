@@ -123,6 +123,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::Certificate(certificate) => Record::Certificate(certificate.into()),
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
         Stored::KeptZone(zone) => Record::KeptZone(zone.into()),
+        Stored::Release(release) => Record::Release(release.into()),
         Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
         Stored::BackupDestination(destination) => Record::BackupDestination(destination.into()),
         Stored::BackupRecord(subject, record) => Record::BackupRecord(v1::SubjectRecord {
@@ -181,6 +182,7 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         Record::OidcRule(rule) => objects.oidc_rules.push(rule.try_into().within("oidc_rule")?),
         Record::OidcIssuer(one) => objects.oidc_issuers.push(one.try_into().within("oidc_issuer")?),
         Record::Receiver(one) => objects.receivers.push(one.try_into().within("receiver")?),
+        Record::Release(release) => objects.releases.push(release.try_into().within("release")?),
         Record::Outbox(outbox) => objects.outboxes.push(outbox.try_into().within("outbox")?),
         Record::BackupDestination(one) => {
             objects.backup_destination = Some(one.try_into().within("backup_destination")?)

@@ -81,6 +81,7 @@ fn reason_of(error: &RequestError) -> Reason {
         RequestError::Invalid(_) | RequestError::Values(_) | RequestError::ClientTooOld { .. } => {
             Reason::Invalid
         }
+        RequestError::ReleaseCameFirst(_) => Reason::Conflict,
         RequestError::NodeInUse(_) => Reason::NodeInUse,
         RequestError::VolumeInUse(_) => Reason::VolumeInUse,
         RequestError::Limits(_) => Reason::LimitExceeded,

@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 23] = [
+    pub const FEATURES: [&str; 24] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -45,6 +45,7 @@ impl FeatureLevel {
          off-site backups, hosts behind NAT, forward authentication, DNS challenges, records of releases",
         "containers, health checks and project files that behave as under Docker, lineages of backups, repairs, members \
          and their failover, DNS records of routes, SSH access",
+        "releases that the cluster finishes, the inputs of built images, variables of projects",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -154,6 +155,8 @@ impl FeatureLevel {
     pub const FAILOVER: FeatureLevel = FeatureLevel(23);
     /// The SSH addresses of nodes, and the SSH keys of access tokens. Only servers need this level.
     pub const SSH_ACCESS: FeatureLevel = FeatureLevel(23);
+    /// [`crate::Release`], and the inputs of built images. Only servers need this level.
+    pub const STORED_RELEASES: FeatureLevel = FeatureLevel(24);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -156,7 +156,10 @@ pub use pushed_image::{
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
-pub use release::{Release, ReplacedSettings};
+pub use release::{
+    Atomic, Commit, FailureKind, LastRelease, Release, ReleaseChange, ReleaseFailure, ReleaseOptions,
+    ReleaseState, ReleasedService, ReplacedSettings, ReplacedValues,
+};
 pub use repairs::{Repairs, RestartUnhealthy};
 pub use replica::{Desired, Replica, StopReason};
 pub use replication::Replication;

@@ -1,11 +1,226 @@
-//! A release: the changes of one apply to all its services. Each service records what its last release has replaced.
+//! A release: one deploy of a project, or of the manifests of one apply.
+//!
+//! A [`Release`] is stored before its changes, and the leader brings it to its end (`manager/src/releases`). Each
+//! service also records what its last apply has replaced ([`LastRelease`]), also for clients that store no release.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use crate::{RevisionNumber, ServiceSpec};
+use crate::{
+    Author, ContentId, Digest, Generation, Millis, Name, ObjectKey, RevisionNumber, ServiceKey, ServiceSpec,
+    Timestamp, ValueSetKey,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
+    /// The index of its entry in the log.
+    pub number: u64,
+    /// The declared services, and those that use a changed config or secret. Sorted by key, and never empty.
+    pub services: Vec<ReleasedService>,
+    /// The existing configs and secrets that got other values.
+    pub value_sets: Vec<ReplacedValues>,
+    /// The declared namespaces that got other settings.
+    pub namespaces: Vec<Name>,
+    /// The unfinished atomic releases that it has superseded. Their changes are taken back with its own.
+    pub absorbed: BTreeSet<u64>,
+    pub author: Option<Author>,
+    pub options: ReleaseOptions,
+    pub started_at: Timestamp,
+    pub state: ReleaseState,
+    /// The beginning of `state`.
+    pub since: Timestamp,
+    /// What the leader could not take back or prune, and what to do about it.
+    pub remark: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReleaseOptions {
+    pub commit: Option<Commit>,
+    pub atomic: Option<Atomic>,
+}
+
+/// A Git commit, as the client states it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// Abbreviated, and with `-dirty` if the checkout had changes.
+    pub id: String,
+    /// The committer's time, which orders the commits that a checkout does not know.
+    pub at: Timestamp,
+}
+
+/// The options of a release that is taken back as a whole if it fails.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Atomic {
+    /// The time for its rollouts, and once more for their way back.
+    pub timeout: Millis,
+    /// These objects are deleted after its success.
+    pub pruned_services: Vec<ServiceKey>,
+    pub pruned_sets: Vec<ValueSetKey>,
+}
+
+/// ```text
+/// Running ─┬▶ Succeeded, AwaitsPromotion, Failed
+///          └▶ Failing ─┬▶ Failed, Stuck
+///                      └▶ TakingBack ─▶ TakenBack, Stuck
+/// ```
+///
+/// Another release can lead from `Running` and `Failing` to `Superseded`, and a user from any state to `Undone`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleaseState {
+    Running,
+    /// The commands that take it back may be only partly in the log, so a new leader repeats them.
+    Failing,
+    TakingBack,
+    Succeeded,
+    /// Its rollouts have reached a manual pause, from which users continue or abort each one.
+    AwaitsPromotion,
+    Superseded,
+    /// It has failed, and is not atomic or has changed nothing that could be the cause.
+    Failed,
+    TakenBack,
+    /// It has failed, and could not be taken back completely.
+    Stuck,
+    Undone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleasedService {
+    pub key: ServiceKey,
+    pub change: ReleaseChange,
+    pub generation: Generation,
+    pub revision: RevisionNumber,
+    /// The digests of its images, by their names. Empty if it is unchanged.
+    pub images: BTreeMap<String, Digest>,
+    /// The services whose `preDeploy` commands have to succeed before its new replicas start.
+    pub waits_for: Vec<Name>,
+    pub failure: Option<ReleaseFailure>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleaseChange {
+    Created,
+    Changed,
+    Unchanged,
+    /// The service is unchanged, and did not serve before. Its failure is no reason to take the release back.
+    AlreadyDown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleaseFailure {
+    pub kind: FailureKind,
+    /// Continues the name of the service.
+    pub reason: String,
+}
+
+/// Of several failures, the last kind gives the exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FailureKind {
+    Route,
+    RolledBack,
+    Paused,
+    Late,
+    Unplaceable,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplacedValues {
+    pub set: ValueSetKey,
+    pub earlier: ContentId,
+}
+
+impl Release {
+    pub fn service(&self, key: &ServiceKey) -> Option<&ReleasedService> {
+        self.services.binary_search_by(|part| part.key.cmp(key)).ok().map(|index| &self.services[index])
+    }
+
+    pub fn changes(&self) -> impl Iterator<Item = &ReleasedService> {
+        self.services.iter().filter(|part| part.is_changed())
+    }
+
+    /// Iterates over the namespaces of all objects that it names, with repetitions.
+    pub fn named_namespaces(&self) -> impl Iterator<Item = &Name> {
+        let of_sets = self.value_sets.iter().map(|values| &values.set.namespace);
+        self.services.iter().map(|part| &part.key.namespace).chain(of_sets).chain(&self.namespaces)
+    }
+
+    /// Whether it names only objects of these namespaces. `None` stands for all.
+    pub fn is_within(&self, namespaces: Option<&crate::NamespaceSet>) -> bool {
+        namespaces.is_none_or(|namespaces| self.named_namespaces().all(|name| namespaces.contains(name)))
+    }
+
+    /// Returns when an atomic release stops waiting for its rollouts.
+    pub fn deadline(&self) -> Option<Timestamp> {
+        Some(self.since + self.options.atomic.as_ref().filter(|_| !self.state.is_over())?.timeout)
+    }
+
+    /// Returns its commit, unless its services have returned to an earlier one, or another release has followed.
+    pub fn deployed_commit(&self) -> Option<&Commit> {
+        use ReleaseState::*;
+        match self.state {
+            Running | Succeeded | AwaitsPromotion | Failed | Stuck => self.options.commit.as_ref(),
+            Failing | TakingBack | TakenBack | Undone | Superseded => None,
+        }
+    }
+
+    /// Returns a copy that has entered another state.
+    pub fn with_state(&self, state: ReleaseState, since: Timestamp) -> Release {
+        Release { state, since, ..self.clone() }
+    }
+
+    /// Returns its failures and its remark as one text.
+    pub fn reason(&self) -> String {
+        let describe =
+            |part: &ReleasedService| Some(format!("{} {}", part.key, part.failure.as_ref()?.reason));
+        Vec::from_iter(self.services.iter().filter_map(describe).chain(self.remark.clone())).join("; ")
+    }
+}
+
+impl Atomic {
+    pub fn pruned(&self) -> impl Iterator<Item = ObjectKey> {
+        let sets = self.pruned_sets.iter().cloned().map(ObjectKey::ValueSet);
+        self.pruned_services.iter().cloned().map(ObjectKey::Service).chain(sets)
+    }
+}
+
+impl Commit {
+    /// Whether a text may be stored and printed as the id of a commit.
+    pub fn is_id(text: &str) -> bool {
+        text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    }
+}
+
+impl ReleasedService {
+    pub fn is_changed(&self) -> bool {
+        matches!(self.change, ReleaseChange::Created | ReleaseChange::Changed)
+    }
+}
+
+impl ReleaseState {
+    pub fn is_over(self) -> bool {
+        !matches!(self, ReleaseState::Running | ReleaseState::Failing | ReleaseState::TakingBack)
+    }
+
+    /// Returns the name in tables and JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            ReleaseState::Running => "running",
+            ReleaseState::Failing | ReleaseState::TakingBack => "taking-back",
+            ReleaseState::Succeeded => "succeeded",
+            ReleaseState::AwaitsPromotion => "staged",
+            ReleaseState::Superseded => "superseded",
+            ReleaseState::Failed => "failed",
+            ReleaseState::TakenBack => "taken-back",
+            ReleaseState::Stuck => "stuck",
+            ReleaseState::Undone => "undone",
+        }
+    }
+}
+
+/// What the last apply that changed a service has replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastRelease {
     /// The same for all services of one apply. Later ones have higher numbers.
     pub number: u64,
     /// The previous revision. `None` if the release has created the service.

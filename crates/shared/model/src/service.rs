@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
-    ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
+    ImageVolumes, Instruction, LastRelease, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules,
     Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs,
     Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
 };
@@ -407,7 +407,7 @@ pub struct Service {
     /// Whether a deploy has followed a stop or a pause, which then ends as soon as the dependencies allow it.
     pub resumes: bool,
     /// `None` below [`FeatureLevel::RELEASES`].
-    pub last_release: Option<Release>,
+    pub last_release: Option<LastRelease>,
     /// The guards that a release has loosened. They apply while a revision that it replaces can answer, in any service.
     pub replaced_exposure: Option<Arc<Exposure>>,
 }

@@ -46,6 +46,7 @@ mod proxy;
 pub mod reason;
 mod receiver;
 mod redacted;
+mod releases;
 mod route;
 mod runs;
 pub mod search;

@@ -98,18 +98,40 @@ impl NamedObject<'_> {
 
 impl v1::ApplyRequest {
     pub fn named_objects(&self) -> impl Iterator<Item = NamedObject<'_>> {
-        let v1::ApplyRequest { services, value_sets, namespaces, dry_run: _, brief: _, assumed_images: _ } =
-            self;
+        let v1::ApplyRequest {
+            services,
+            value_sets,
+            namespaces,
+            dry_run: _,
+            brief: _,
+            assumed_images: _,
+            release,
+            newest_known_release: _,
+        } = self;
         let services = services.iter().map(|declared| NamedObject::service(declared.service.as_ref()));
+        let atomic = release.iter().flat_map(|options| &options.atomic);
+        let pruned = atomic.flat_map(|atomic| {
+            let sets = atomic.pruned_sets.iter().map(|key| NamedObject::value_set(Some(key), false));
+            atomic.pruned_services.iter().map(|key| NamedObject::service(Some(key))).chain(sets)
+        });
         services
             .chain(value_sets.iter().map(|it| NamedObject::value_set(it.set.as_ref(), it.values.is_some())))
             .chain(namespaces.iter().map(|declared| NamedObject::namespace(&declared.name)))
+            .chain(pruned)
     }
 
     /// Returns the declarations, or the reason why one is invalid.
     pub fn into_declarations(self) -> Result<Vec<Declaration>, String> {
-        let v1::ApplyRequest { services, value_sets, namespaces, dry_run: _, brief: _, assumed_images: _ } =
-            self;
+        let v1::ApplyRequest {
+            services,
+            value_sets,
+            namespaces,
+            dry_run: _,
+            brief: _,
+            assumed_images: _,
+            release: _,
+            newest_known_release: _,
+        } = self;
         let services = services.into_iter().map(read_service);
         services
             .chain(value_sets.into_iter().map(read_value_set))

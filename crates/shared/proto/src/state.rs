@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use model::{
-    AwaitedRun, Generation, Instruction, NodeId, Operation, Release, ReplacedSettings, Replica, ReplicaId,
-    Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns, ScriptState,
-    Service, StopReason, Timestamp, Version,
+    AwaitedRun, Generation, Instruction, LastRelease, NodeId, Operation, ReplacedSettings, Replica,
+    ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns,
+    ScriptState, Service, StopReason, Timestamp, Version,
 };
 
 use crate::{
@@ -56,7 +56,7 @@ table::conversions! {
         slot: optional(slot),
     }
 
-    Release as v1::Release {
+    LastRelease as v1::Release {
         number: same,
         from: optional_newtype(RevisionNumber),
         to: newtype(RevisionNumber),

@@ -5,7 +5,7 @@
 
 use std::{error::Error, fs, path::Path};
 
-const FILES: [&str; 24] = [
+const FILES: [&str; 25] = [
     "wharf/v1/spec.proto",
     "wharf/v1/state.proto",
     "wharf/v1/values.proto",
@@ -28,6 +28,7 @@ const FILES: [&str; 24] = [
     "wharf/v1/join.proto",
     "wharf/v1/oidc.proto",
     "wharf/v1/outbox.proto",
+    "wharf/v1/releases.proto",
     "wharf/v1/backups.proto",
     "wharf/v1/metrics.proto",
 ];

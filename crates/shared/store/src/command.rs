@@ -62,6 +62,8 @@ pub enum Command {
     Volumes { change: VolumeChange, at: Timestamp },
     /// A user configures the proxies, or the leader changes a certificate.
     Routing { change: RoutingChange, at: Timestamp },
+    /// A user begins a release, whose changes follow in the log, or the leader records its progress.
+    PutRelease(model::Release),
     /// The leader replaces the outbox of a receiver.
     PutOutbox(model::Outbox),
     /// A user or the leader changes the destination, or requests or records backups and restores.
@@ -175,6 +177,7 @@ impl Command {
             Command::DeleteNamespace { .. } => FeatureLevel::NETWORK_POLICY,
             Command::ClearNamespace { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             Command::Volumes { change, .. } => change.needs(),
+            Command::PutRelease(_) => FeatureLevel::STORED_RELEASES,
             Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
             Command::Backups { change, .. } => change.needs(),
             Command::CheckNode { running: Some(running), .. }
@@ -194,6 +197,7 @@ impl Command {
             Command::Apply(apply) => Some(apply.at),
             Command::PutValueSet(put) => Some(put.at),
             Command::PutNamespace(put) => Some(put.at),
+            Command::PutRelease(release) => Some(release.since),
             Command::Delete { at, .. }
             | Command::Scale { at, .. }
             | Command::Undo { at, .. }
@@ -364,7 +368,7 @@ pub struct Apply {
     pub hash: RevisionHash,
     /// Rejects the command if the service has another version. `Version(0)` means that it must not exist.
     pub expects: Option<Version>,
-    /// The number under which the change is recorded: [`model::Release`]. `None` for restarts and undos.
+    /// The number under which the change is recorded: [`model::LastRelease`]. `None` for restarts and undos.
     pub release: Option<u64>,
     /// The time of day at which a new, changed or resumed schedule begins. `None` without a schedule.
     pub schedule_from: Option<Timestamp>,

@@ -34,6 +34,7 @@ mod pulled_images;
 mod pushed_images;
 mod receivers;
 mod refusals;
+mod releases;
 mod reported_copies;
 mod responses;
 mod restrictions;

@@ -48,6 +48,7 @@ pub enum Stored<'a> {
     Certificate(&'a Certificate),
     IssuerAccount(&'a IssuerAccount),
     KeptZone(&'a model::KeptZone),
+    Release(&'a model::Release),
     Outbox(&'a model::Outbox),
     BackupDestination(&'a model::BackupDestination),
     BackupRecord(&'a model::BackupSubject, &'a model::BackupRecord),
@@ -91,6 +92,7 @@ pub struct Objects {
     pub certificates: Vec<Certificate>,
     pub issuer_accounts: Vec<IssuerAccount>,
     pub kept_zones: Vec<model::KeptZone>,
+    pub releases: Vec<model::Release>,
     pub outboxes: Vec<model::Outbox>,
     pub backup_destination: Option<model::BackupDestination>,
     pub backup_records: Vec<(model::BackupSubject, model::BackupRecord)>,
@@ -130,6 +132,7 @@ impl State {
             volumes,
             routing: Routing { settings: proxy, certificates, accounts, kept_zones },
             outboxes,
+            releases,
             backups,
             after_restore,
             // The header of a snapshot contains these.
@@ -141,6 +144,7 @@ impl State {
             published: _,
             virtual_addresses: _,
             routed: _,
+            open_releases: _,
         } = self;
         let services = services.values().map(|service| Stored::Service(service));
         services
@@ -181,6 +185,7 @@ impl State {
             .chain(backups.records().map(|(subject, record)| Stored::BackupRecord(subject, record)))
             .chain((**after_restore != Default::default()).then_some(Stored::AfterRestore(after_restore)))
             .chain(volumes.expiring().map(Stored::ExpiringCopy))
+            .chain(releases.values().map(|release| Stored::Release(release)))
     }
 
     /// Restores a state from the objects of a snapshot and builds the indexes.
@@ -219,6 +224,7 @@ impl State {
             issuer_accounts,
             kept_zones,
             outboxes,
+            releases,
             backup_destination,
             backup_records,
             after_restore,
@@ -276,6 +282,7 @@ impl State {
         };
         state.receivers = receivers.into_iter().map(|one| (one.key.clone(), Arc::new(one))).collect();
         state.outboxes = outboxes.into_iter().map(|one| (one.receiver.clone(), Arc::new(one))).collect();
+        releases.into_iter().for_each(|release| state.insert_release(release));
         state.trust = trust.map(Arc::new);
         state.backups = crate::Backups {
             destination: backup_destination.map(Arc::new),

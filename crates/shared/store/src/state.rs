@@ -51,14 +51,16 @@ pub struct State {
     pub(crate) backups: crate::Backups,
     pub(crate) after_restore: Arc<model::AfterRestore>,
     pub(crate) outboxes: OrdMap<model::ReceiverKey, Arc<model::Outbox>>,
+    pub(crate) releases: OrdMap<u64, Arc<model::Release>>,
     pub(crate) decided_at: Option<Timestamp>,
-    // Indexes, derived from the fields above. Only the functions that write replicas and services update them.
+    // Indexes, derived from the fields above. Only the functions that write those objects update them.
     pub(crate) by_service: OrdSet<(ServiceKey, Slot, ReplicaId)>,
     pub(crate) by_node: OrdSet<(NodeId, ReplicaId)>,
     /// The published ports by their protocol, first and last number. Only ranges of one service overlap.
     pub(crate) published: OrdMap<(Protocol, u16, u16), ServiceKey>,
     pub(crate) virtual_addresses: OrdSet<Ipv4Addr>,
     pub(crate) routed: OrdSet<ServiceKey>,
+    pub(crate) open_releases: OrdSet<u64>,
 }
 
 /// The bounds of replica ids, for range queries in the indexes.

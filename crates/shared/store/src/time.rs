@@ -25,7 +25,7 @@ impl State {
         progressed.chain(last_event).max().unwrap_or_default()
     }
 
-    /// Returns whether the state contains a deadline after `now`: of a rollout, of a node that is down, or of a drain.
+    /// Returns whether the state contains a deadline after `now`: of a rollout, a release, a lost node or a drain.
     pub fn counts_down(&self, now: Timestamp) -> bool {
         let waits = |spec: &model::ServiceSpec| {
             spec.node_loss.replace_after.max(spec.recover_after().unwrap_or_default())
@@ -37,6 +37,7 @@ impl State {
             Scheduling::Open | Scheduling::Cordoned { .. } => false,
         };
         self.services.values().any(|service| may_fail(service, now) || pauses(service, now))
+            || self.open_releases().any(|release| release.deadline() > Some(now))
             || self
                 .nodes
                 .values()

@@ -191,6 +191,9 @@ fn kind(command: &Command) -> String {
         Command::Raise { to } => format!("{to} is in use"),
         Command::NameImages { names } => format!("{} image name(s)", names.len()),
         Command::PushImage(change) => format!("{change:?}"),
+        Command::PutRelease(release) => {
+            format!("release {} is {:?} {}", release.number, release.state, release.reason())
+        }
         Command::PutValueSet(put) => format!("put {}", put.key),
         Command::DeleteValueSet { set, .. } => format!("delete {set}"),
         Command::PutNamespace(put) => format!("put namespace {}", put.name),

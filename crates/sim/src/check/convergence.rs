@@ -81,6 +81,9 @@ impl World {
         if let Some(why) = self.nodes.iter().find_map(|node| self.unenforced(view, node)) {
             return Some(("nodes enforce the declared access", why));
         }
+        if let Some(wrong) = super::releases::unfinished(&view.state) {
+            return Some(wrong);
+        }
         if let Some(wrong) = self.wrong_problems(self.leading()?, view) {
             return Some(wrong);
         }

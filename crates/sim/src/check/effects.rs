@@ -74,6 +74,7 @@ effects! {
     }
     Write {
         Request::Apply { declarations, dry_run: false } => declarations.iter().all(|one| is_stored(state, one)),
+        Request::Release { options, .. } => state.releases().any(|release| release.options.commit == options.commit),
         Request::Delete { objects } => objects.iter().all(|key| is_deleted(state, key)),
         Request::ClearNamespace { name, is_expired: false, .. } => state.is_clearing(name) || state.is_empty(name),
         Request::ClearNamespace { name, is_expired: true, .. } => state.preview(name).is_none(),

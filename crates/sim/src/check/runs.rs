@@ -170,6 +170,7 @@ impl World {
             let Some(after) = self.logs.state_at(at).cloned() else { return };
             let Some((_, before)) = self.attempts.followed.replace((at, after.clone())) else { continue };
             self.follow_volumes(&before, &after);
+            self.follow_releases(&before, &after);
             for service in after.services() {
                 let old = before.service(&service.key);
                 if !old.is_some_and(|old| Arc::ptr_eq(old, service)) {

@@ -10,6 +10,11 @@ use super::ServiceDraft;
 #[derive(Clone, Debug)]
 pub(crate) enum UserRequest {
     Apply(Vec<(ServiceKey, ServiceDraft)>),
+    /// An atomic release.
+    Release {
+        commit: String,
+        drafts: Vec<(ServiceKey, ServiceDraft)>,
+    },
     /// Creates a service only if it does not exist.
     Create(ServiceKey, ServiceDraft),
     DryRun(ServiceKey, ServiceDraft),
@@ -93,7 +98,9 @@ impl UserRequest {
     /// Returns the services that the request declares.
     pub(crate) fn drafts(&self) -> Vec<(&ServiceKey, &ServiceDraft)> {
         match self {
-            UserRequest::Apply(drafts) => drafts.iter().map(|(key, draft)| (key, draft)).collect(),
+            UserRequest::Apply(drafts) | UserRequest::Release { drafts, .. } => {
+                drafts.iter().map(|(key, draft)| (key, draft)).collect()
+            }
             UserRequest::Create(key, draft) => vec![(key, draft)],
             _ => Vec::new(),
         }
@@ -111,6 +118,9 @@ impl UserRequest {
             UserRequest::Apply(drafts) => {
                 let one = |(key, draft): &(ServiceKey, ServiceDraft)| format!("{key} {}", draft.describe());
                 format!("apply {}", drafts.iter().map(one).collect::<Vec<_>>().join(", "))
+            }
+            UserRequest::Release { commit, drafts } => {
+                format!("release {commit}: {}", UserRequest::Apply(drafts.clone()).describe())
             }
             UserRequest::Scale(key, replicas) => format!("scale {key} to {replicas}"),
             UserRequest::UndoRelease(key) => format!("take back the release of {key}"),

@@ -19,7 +19,8 @@ const OF_STAGES: [(Bug, &str); 6] = [
 ];
 
 /// The bugs that concern the admission and the effects of requests, with the rules that have to detect them.
-const OF_REQUESTS: [(Bug, &str); 7] = [
+const OF_REQUESTS: [(Bug, &str); 8] = [
+    (Bug::ForgetAtomic, "atomic releases leave one commit"),
     (Bug::StoreInvalidSpec, "stored specs are valid manifests"),
     (Bug::IgnoreMaintenance, "acknowledged requests have their effect"),
     (Bug::IgnorePolicies, "nodes enforce the declared access"),

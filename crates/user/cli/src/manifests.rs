@@ -148,7 +148,14 @@ fn read_with(
     }
     let manifests = parsed.map_err(|errors| invalid(&errors, "manifests"))?;
     check_variables(variables, &projects, &parser.declared.borrow())?;
-    Ok(Input::new(global, manifests, translations, namespace))
+    let mut input = Input::new(global, manifests, translations, namespace);
+    // Standard input and pipes belong to the current folder.
+    if let Some(first) =
+        files.first().filter(|file| input.projects.is_empty() && Path::new(&file.name).is_file())
+    {
+        input.folder = value_path(&first.name, ".");
+    }
+    Ok(input)
 }
 
 /// The meaning of a file or folder with values that cannot be read.

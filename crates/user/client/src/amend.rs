@@ -87,6 +87,8 @@ pub async fn apply(
             dry_run: options.dry_run,
             brief: options.brief,
             assumed_images: options.assumed_images.clone(),
+            release: options.release.clone(),
+            newest_known_release: options.newest_known_release,
             ..declarations.iter().collect()
         };
         let status = match client.apply(request).await {

@@ -21,8 +21,10 @@ pub struct StatusQuery {
     pub event_filter: v1::status_request::EventFilter,
     /// The name of a node. Limits the answer to the services with replicas on it, and to these replicas.
     pub node: Option<String>,
-    /// Whether `services` only selects events.
+    /// Whether `services` only selects events and releases.
     pub only_events: bool,
+    /// Includes the releases of the services, from this number on.
+    pub releases_from: Option<u64>,
 }
 
 impl StatusQuery {
@@ -49,6 +51,7 @@ impl StatusQuery {
             event_filter: Default::default(),
             node: None,
             only_events: false,
+            releases_from: None,
         }
     }
 
@@ -66,6 +69,11 @@ impl StatusQuery {
         StatusQuery { only_events: true, ..self.with_events(at_most) }
     }
 
+    /// Selects the releases of the services instead of the services.
+    pub fn only_releases(self) -> StatusQuery {
+        StatusQuery { only_events: true, releases_from: Some(0), ..self }
+    }
+
     pub fn request(&self) -> v1::StatusRequest {
         v1::StatusRequest {
             services: self.services.clone(),
@@ -75,6 +83,7 @@ impl StatusQuery {
             event_filter: self.events.map(|_| self.event_filter),
             on_node: self.node.clone(),
             only_events: self.only_events,
+            releases_from: self.releases_from,
         }
     }
 }

@@ -17,11 +17,15 @@ use crate::{error::Error, routes::RouteView, text::by_name};
 /// The services, nodes and events that a [`StatusQuery`](crate::query::StatusQuery) selected.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
+    /// The index of the last entry in the log that the answer includes.
+    pub version: u64,
     pub services: Vec<ServiceView>,
     /// Sorted by name.
     pub nodes: Vec<NodeView>,
     /// Oldest first.
     pub events: Vec<EventView>,
+    /// Oldest first.
+    pub releases: Vec<model::Release>,
     /// The time of the server's clock.
     pub now: Timestamp,
     /// The namespaces that the answer is limited to by the access token; empty without such a limit.
@@ -118,13 +122,19 @@ impl ClusterStatus {
         let mut nodes: Vec<NodeView> = all(response.nodes, NodeView::read)?;
         nodes.sort_by(|one, other| by_name(one.name(), other.name()));
         Ok(ClusterStatus {
+            version: response.version,
             services: all(response.services, |found| ServiceView::read(found, &nodes))?,
             events: all(response.events, |event| EventView::read(event, &nodes))?,
+            releases: all(response.releases, TryInto::try_into)?,
             nodes,
             now: Timestamp(response.now_unix_ms),
             narrowed_to: response.narrowed_to,
             stale: response.stale,
         })
+    }
+
+    pub fn release(&self, number: u64) -> Option<&model::Release> {
+        self.releases.iter().find(|release| release.number == number)
     }
 
     pub fn service(&self, key: &ServiceKey) -> Option<&ServiceView> {

@@ -11,6 +11,7 @@ pub enum Section {
     Overview,
     Services,
     Jobs,
+    Releases,
     Routes,
     Volumes,
     Configs,
@@ -21,10 +22,11 @@ pub enum Section {
 }
 
 /// Each section with its path, its name, and the outline of its icon in a square of 20.
-const SECTIONS: [(Section, &str, &str, &str); 10] = [
+const SECTIONS: [(Section, &str, &str, &str); 11] = [
     (Section::Overview, "/", "Overview", "M2 10h4l2.5-6 3 12 2.5-6h4"),
     (Section::Services, "/services", "Services", "M10 2l7 4v8l-7 4-7-4V6zM3 6l7 4 7-4M10 10v8"),
     (Section::Jobs, "/jobs", "Jobs", "M10 2.5a7.5 7.5 0 1 0 .01 0M10 6v4l3 2"),
+    (Section::Releases, "/releases", "Releases", "M3 3h7l7 7-7 7-7-7zM7 7h.5"),
     (Section::Routes, "/routes", "Routes", "M2 10h5l4-5h6M7 10l4 5h6M15 3l2 2-2 2M15 13l2 2-2 2"),
     (
         Section::Volumes,

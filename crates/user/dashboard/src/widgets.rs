@@ -36,7 +36,8 @@ impl Tone {
                 Tone::Busy
             }
             "pending" | "unknown" | "paused" | "cordoned" | "rolling-back" | "rolled-back" => Tone::Warning,
-            "failed" | "backing-off" | "down" | "expired" => Tone::Bad,
+            "taking-back" | "taken-back" => Tone::Warning,
+            "failed" | "backing-off" | "down" | "expired" | "stuck" => Tone::Bad,
             _ => Tone::Neutral,
         }
     }

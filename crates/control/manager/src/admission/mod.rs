@@ -30,7 +30,7 @@ use crate::{
 impl<C: Codec> Manager<C> {
     pub(crate) fn check_request(&self, request: &Request) -> Result<(), RequestError> {
         match request {
-            Request::Apply { declarations, .. } => {
+            Request::Apply { declarations, .. } | Request::Release { declarations, .. } => {
                 for declared in declarations.iter().filter_map(Declaration::as_service) {
                     specs::check_client_level(self.proposed_state(), declared)?;
                     self.check_own_ports(&declared.key, &declared.spec.template)?;
@@ -89,7 +89,11 @@ impl<C: Codec> Manager<C> {
         let changed = change.objects.iter().filter(|(_, command)| command.is_some()).map(|(key, _)| key);
         let has_sets = declared.iter().any(|key| matches!(key, ObjectKey::ValueSet(_)));
         let too_large = has_sets.then(|| exceeded_limit(before.value_sets(), after.value_sets())).flatten();
+        // The leader deletes these later, on behalf of the user.
+        let atomic = change.release.iter().flat_map(|options| &options.atomic);
+        let pruned = Vec::from_iter(atomic.flat_map(model::Atomic::pruned));
         let results = [
+            self.check_grants_of_deletion(&pruned).map_err(RequestError::from),
             self.check_grants(states, changed.clone()).map_err(RequestError::from),
             services.clone().try_for_each(|service| specs::check(states, service)),
             // Services that only get new values keep their dependencies, which may have been deleted since.

@@ -20,6 +20,8 @@ pub enum RequestError {
     NodeInUse(String),
     #[error("{0}")]
     VolumeInUse(String),
+    #[error("release {0} has deployed another commit meanwhile; nothing was changed")]
+    ReleaseCameFirst(u64),
     /// Independent refusals of one request.
     #[error("{}", list(.0))]
     Several(Vec<RequestError>),
@@ -147,6 +149,7 @@ impl RequestError {
             | RequestError::Invalid(_)
             | RequestError::NodeInUse(_)
             | RequestError::VolumeInUse(_)
+            | RequestError::ReleaseCameFirst(_)
             | RequestError::Images(_)
             | RequestError::Several(_)
             | RequestError::Values(_)

@@ -22,6 +22,13 @@ pub enum Request {
         declarations: Vec<Declaration>,
         dry_run: bool,
     },
+    /// An apply that is stored as a [`model::Release`], or joins the same one that is running.
+    Release {
+        declarations: Vec<Declaration>,
+        options: model::ReleaseOptions,
+        /// Refuses the request if a later release has deployed a commit to one of its services.
+        newest_known: Option<u64>,
+    },
     /// Deletes all of the objects, or none.
     Delete {
         objects: Vec<ObjectKey>,
@@ -164,6 +171,8 @@ pub struct Reply {
     pub applied: Vec<Applied>,
     /// The answer to [`Request::Rebalance`].
     pub moves: Vec<ReplicaMove>,
+    /// The release that the request has begun or joined.
+    pub release: Option<Arc<model::Release>>,
 }
 
 impl Reply {

@@ -47,6 +47,10 @@ impl<C: Codec> Manager<C> {
         GrantError::of(all)
     }
 
+    pub(crate) fn check_grants_of_deletion(&self, objects: &[ObjectKey]) -> Result<(), GrantError> {
+        self.check_grants((self.proposed_state(), &State::default()), objects.iter())
+    }
+
     /// Checks a request that deletes everything in a namespace.
     pub(crate) fn check_grants_of_clearing(&self, namespace: &Name) -> Result<(), GrantError> {
         self.grant_check(self.proposed_state()).map_or(Ok(()), |check| check.clearing(namespace))

@@ -115,6 +115,7 @@ impl Checks {
         let asked = match request {
             Request::Apply { dry_run: true, .. } => Asked::ToTell,
             Request::Apply { .. }
+            | Request::Release { .. }
             | Request::Delete { .. }
             | Request::Scale { .. }
             | Request::Undo { .. }

@@ -103,6 +103,7 @@ impl Test {
         let digest = Digest::of(layers);
         let layers = layers.iter().map(|layer| (Digest::of_hash([*layer; 32]), u64::from(*layer) * MI));
         self.ask(Request::PushImage(PushChange::Put(PushedImage {
+            inputs: None,
             name: PushedName::parse(name).unwrap(),
             pushed_digest: digest.clone(),
             manifests: std::collections::BTreeMap::new(),

@@ -16,6 +16,7 @@ mod member;
 mod node_volumes;
 mod placement;
 mod print;
+mod releases;
 mod routes;
 mod script;
 mod scripts;

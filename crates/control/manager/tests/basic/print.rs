@@ -143,6 +143,7 @@ impl Printer {
     fn command(&mut self, command: &Command) -> String {
         match command {
             Command::Apply(apply) => format!("apply {}", apply.service),
+            Command::PutRelease(release) => crate::releases::described(release),
             Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
             Command::Backups { .. } => "backups".to_owned(),
             Command::CheckNode { .. } => "check a node".to_owned(),

@@ -256,6 +256,7 @@ impl Script {
             [verb, number, rest @ ..] if number.starts_with('#') => {
                 let request = crate::routes::request(verb, rest)
                     .or_else(|| crate::stages::request(verb, rest))
+                    .or_else(|| crate::releases::request(verb, rest))
                     .or_else(|| self::request(verb, rest))?;
                 self.cluster.request(at, RequestId(numbered(number)), request)
             }
@@ -316,6 +317,12 @@ impl Script {
             }
             ["views", switch] => cluster.printer.shows_views = *switch == "on",
             ["directory", switch] => cluster.printer.shows_directory = *switch == "on",
+            ["releases"] => {
+                let view = cluster.checks.view(cluster.leader()?)?;
+                let releases = view.state.releases().map(|release| crate::releases::described(release));
+                cluster.printer.take();
+                releases.chain([shown(view)]).for_each(|line| cluster.printer.say(line));
+            }
             ["show"] => {
                 let leader = cluster.leader()?;
                 let line = format!("{leader}: {}", shown(cluster.checks.view(leader)?));
@@ -418,7 +425,7 @@ fn node_request(verb: &str, words: &[&str]) -> Option<NodeRequest> {
     })
 }
 
-fn read_object(words: &[&str]) -> Declaration {
+pub(crate) fn read_object(words: &[&str]) -> Declaration {
     match words[0] {
         name if name.starts_with(NAMESPACE) => Declaration::Namespace(read_namespace(words)),
         name if name.contains(':') => Declaration::ValueSet(read_value_set(words)),

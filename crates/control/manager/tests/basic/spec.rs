@@ -102,7 +102,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             checkout: None,
         }),
         "image-volume" => {
-            let facts = model::ImageFacts { volumes: vec![value.to_owned()], port: None };
+            let facts = model::ImageFacts { volumes: vec![value.to_owned()], port: None, has_user: false };
             declaration.facts.images.insert(crate::agent::digest(1), Some(facts));
             declaration.spec.image_volumes = model::ImageVolumes::Keep;
         }

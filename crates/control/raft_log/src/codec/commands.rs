@@ -94,6 +94,7 @@ table::oneofs! {
             change as kind: oneof,
             at as at_unix_ms: newtype(Timestamp),
         } => ChangeVolumes(v1::VolumeChange) in "change_volumes",
+        PutRelease(release: message) => PutRelease in "put_release",
         PutOutbox(outbox: message) => PutOutbox in "put_outbox",
         Backups {
             change as kind: oneof,

@@ -192,7 +192,10 @@ impl Input {
     /// Returns whether a connection thread may process this input without delaying its connections.
     fn is_small(&self) -> bool {
         match self {
-            Input::Request { request: Request::Apply { declarations, .. }, .. } => {
+            Input::Request {
+                request: Request::Apply { declarations, .. } | Request::Release { declarations, .. },
+                ..
+            } => {
                 let is_large = |declared: &Declaration| matches!(declared, Declaration::ValueSet(_));
                 declarations.len() <= MAX_INLINE_SERVICES && !declarations.iter().any(is_large)
             }

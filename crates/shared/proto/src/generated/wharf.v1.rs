@@ -6794,12 +6794,239 @@ impl NoticeEvent {
         }
     }
 }
+/// One deploy of a project, or of the manifests of one apply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredRelease {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The declared services, and those that use a changed config or secret. Sorted by key.
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<ReleasedService>,
+    #[prost(message, repeated, tag = "3")]
+    pub value_sets: ::prost::alloc::vec::Vec<ReplacedValues>,
+    /// The namespaces that got other settings.
+    #[prost(string, repeated, tag = "4")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The superseded releases whose changes are taken back with its own.
+    #[prost(uint64, repeated, tag = "5")]
+    pub absorbed: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, optional, tag = "6")]
+    pub author: ::core::option::Option<Author>,
+    #[prost(message, optional, tag = "7")]
+    pub options: ::core::option::Option<ReleaseOptions>,
+    #[prost(uint64, tag = "8")]
+    pub started_at_unix_ms: u64,
+    #[prost(enumeration = "ReleaseState", tag = "9")]
+    pub state: i32,
+    /// The beginning of `state`.
+    #[prost(uint64, tag = "10")]
+    pub since_unix_ms: u64,
+    /// What the leader could not take back or prune.
+    #[prost(string, optional, tag = "11")]
+    pub remark: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseOptions {
+    #[prost(message, optional, tag = "1")]
+    pub commit: ::core::option::Option<release_options::Commit>,
+    /// Present if a failure takes back the whole release.
+    #[prost(message, optional, tag = "2")]
+    pub atomic: ::core::option::Option<release_options::Atomic>,
+}
+/// Nested message and enum types in `ReleaseOptions`.
+pub mod release_options {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Commit {
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
+        /// The committer's time.
+        #[prost(uint64, tag = "2")]
+        pub at_unix_ms: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Atomic {
+        /// The time for the rollouts, and once more for their way back.
+        #[prost(uint64, tag = "1")]
+        pub timeout_ms: u64,
+        /// These objects are deleted after a success.
+        #[prost(message, repeated, tag = "2")]
+        pub pruned_services: ::prost::alloc::vec::Vec<super::ServiceKey>,
+        #[prost(message, repeated, tag = "3")]
+        pub pruned_sets: ::prost::alloc::vec::Vec<super::ValueSetKey>,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleasedService {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ServiceKey>,
+    #[prost(enumeration = "ReleaseChange", tag = "2")]
+    pub change: i32,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    /// The digests by the names of the images. Empty if the service is unchanged.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub images: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The services whose `preDeploy` commands precede its new replicas.
+    #[prost(string, repeated, tag = "6")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "7")]
+    pub failure: ::core::option::Option<ReleaseFailure>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseFailure {
+    #[prost(enumeration = "FailureKind", tag = "1")]
+    pub kind: i32,
+    /// Continues the name of the service.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// A config or secret that a release has changed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacedValues {
+    #[prost(message, optional, tag = "1")]
+    pub set: ::core::option::Option<ValueSetKey>,
+    /// Its content before the release.
+    #[prost(fixed64, tag = "2")]
+    pub earlier: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseState {
+    Unspecified = 0,
+    Running = 1,
+    Failing = 2,
+    TakingBack = 3,
+    Succeeded = 4,
+    AwaitsPromotion = 5,
+    Superseded = 6,
+    Failed = 7,
+    TakenBack = 8,
+    Stuck = 9,
+    Undone = 10,
+}
+impl ReleaseState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RELEASE_STATE_UNSPECIFIED",
+            Self::Running => "RELEASE_STATE_RUNNING",
+            Self::Failing => "RELEASE_STATE_FAILING",
+            Self::TakingBack => "RELEASE_STATE_TAKING_BACK",
+            Self::Succeeded => "RELEASE_STATE_SUCCEEDED",
+            Self::AwaitsPromotion => "RELEASE_STATE_AWAITS_PROMOTION",
+            Self::Superseded => "RELEASE_STATE_SUPERSEDED",
+            Self::Failed => "RELEASE_STATE_FAILED",
+            Self::TakenBack => "RELEASE_STATE_TAKEN_BACK",
+            Self::Stuck => "RELEASE_STATE_STUCK",
+            Self::Undone => "RELEASE_STATE_UNDONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RELEASE_STATE_RUNNING" => Some(Self::Running),
+            "RELEASE_STATE_FAILING" => Some(Self::Failing),
+            "RELEASE_STATE_TAKING_BACK" => Some(Self::TakingBack),
+            "RELEASE_STATE_SUCCEEDED" => Some(Self::Succeeded),
+            "RELEASE_STATE_AWAITS_PROMOTION" => Some(Self::AwaitsPromotion),
+            "RELEASE_STATE_SUPERSEDED" => Some(Self::Superseded),
+            "RELEASE_STATE_FAILED" => Some(Self::Failed),
+            "RELEASE_STATE_TAKEN_BACK" => Some(Self::TakenBack),
+            "RELEASE_STATE_STUCK" => Some(Self::Stuck),
+            "RELEASE_STATE_UNDONE" => Some(Self::Undone),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseChange {
+    Unspecified = 0,
+    Created = 1,
+    Changed = 2,
+    Unchanged = 3,
+    /// The service is unchanged, and did not serve before.
+    AlreadyDown = 4,
+}
+impl ReleaseChange {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RELEASE_CHANGE_UNSPECIFIED",
+            Self::Created => "RELEASE_CHANGE_CREATED",
+            Self::Changed => "RELEASE_CHANGE_CHANGED",
+            Self::Unchanged => "RELEASE_CHANGE_UNCHANGED",
+            Self::AlreadyDown => "RELEASE_CHANGE_ALREADY_DOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_CHANGE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RELEASE_CHANGE_CREATED" => Some(Self::Created),
+            "RELEASE_CHANGE_CHANGED" => Some(Self::Changed),
+            "RELEASE_CHANGE_UNCHANGED" => Some(Self::Unchanged),
+            "RELEASE_CHANGE_ALREADY_DOWN" => Some(Self::AlreadyDown),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FailureKind {
+    Unspecified = 0,
+    RolledBack = 1,
+    Paused = 2,
+    Late = 3,
+    Unplaceable = 4,
+    Route = 5,
+}
+impl FailureKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAILURE_KIND_UNSPECIFIED",
+            Self::RolledBack => "FAILURE_KIND_ROLLED_BACK",
+            Self::Paused => "FAILURE_KIND_PAUSED",
+            Self::Late => "FAILURE_KIND_LATE",
+            Self::Unplaceable => "FAILURE_KIND_UNPLACEABLE",
+            Self::Route => "FAILURE_KIND_ROUTE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAILURE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAILURE_KIND_ROLLED_BACK" => Some(Self::RolledBack),
+            "FAILURE_KIND_PAUSED" => Some(Self::Paused),
+            "FAILURE_KIND_LATE" => Some(Self::Late),
+            "FAILURE_KIND_UNPLACEABLE" => Some(Self::Unplaceable),
+            "FAILURE_KIND_ROUTE" => Some(Self::Route),
+            _ => None,
+        }
+    }
+}
 /// A log entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72, 73"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72, 73, 80"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -7095,6 +7322,9 @@ pub mod command {
         /// Removes the record with the same namespace and name.
         #[prost(message, tag = "73")]
         ForgetImage(super::PulledImage),
+        /// Replaces any other release with the same number.
+        #[prost(message, tag = "80")]
+        PutRelease(super::StoredRelease),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -7456,7 +7686,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75, 80"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -7580,6 +7810,8 @@ pub mod snapshot_record {
         PulledImage(super::PulledImage),
         #[prost(message, tag = "75")]
         KeptZone(super::KeptZone),
+        #[prost(message, tag = "80")]
+        Release(super::StoredRelease),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -8711,6 +8943,14 @@ pub struct ApplyRequest {
     /// Images that will be pushed before the apply. If one is missing, a dry run gives it a digest of zeros.
     #[prost(string, repeated, tag = "7")]
     pub assumed_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Stores the apply as a release, which the leader brings to its end. Dry runs and clusters below feature level 24
+    /// ignore it.
+    #[prost(message, optional, tag = "8")]
+    pub release: ::core::option::Option<ReleaseOptions>,
+    /// With `release`: the request is refused with `REASON_CONFLICT` if a release with a higher number has deployed a
+    /// commit to one of its services.
+    #[prost(uint64, optional, tag = "9")]
+    pub newest_known_release: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NamespaceDeclaration {
@@ -8784,6 +9024,9 @@ pub struct ApplyResponse {
     /// In the order of the request.
     #[prost(message, repeated, tag = "5")]
     pub namespaces: ::prost::alloc::vec::Vec<NamespaceResult>,
+    /// The release that the request has begun or joined. Absent if it has changed neither a service nor the commit.
+    #[prost(message, optional, tag = "6")]
+    pub release: ::core::option::Option<StoredRelease>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NamespaceResult {
@@ -9445,6 +9688,9 @@ pub struct StatusRequest {
     /// Applies before `event_limit`. Servers below feature level 23 ignore it.
     #[prost(message, optional, tag = "9")]
     pub event_filter: ::core::option::Option<status_request::EventFilter>,
+    /// Includes the releases of the requested services, from this number on.
+    #[prost(uint64, optional, tag = "10")]
+    pub releases_from: ::core::option::Option<u64>,
     #[prost(oneof = "status_request::Services", tags = "1, 2, 3")]
     pub services: ::core::option::Option<status_request::Services>,
 }
@@ -9505,6 +9751,9 @@ pub struct StatusResponse {
     /// Only present in stale responses.
     #[prost(message, optional, tag = "8")]
     pub stale: ::core::option::Option<Staleness>,
+    /// Oldest first, without those that also concern namespaces which the caller may not read.
+    #[prost(message, repeated, tag = "9")]
+    pub releases: ::prost::alloc::vec::Vec<StoredRelease>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetOverviewResponse {

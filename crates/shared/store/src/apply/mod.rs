@@ -275,6 +275,7 @@ impl State {
             Command::ClearNamespace { name, is_expired, at } => self.clear_namespace(name, is_expired, at),
             Command::Volumes { change, at } => self.change_volumes(change, at),
             Command::Routing { change, at } => Ok(self.change_routing(change, at)),
+            Command::PutRelease(release) => Ok(self.put_release(release)),
             Command::PutOutbox(outbox) => Ok(self.put_outbox(outbox)),
             Command::Backups { change, at } => self.change_backups(change, at),
             Command::CheckNode { node, running, at } => Ok(self.check_node(node, running, at)),

@@ -98,6 +98,7 @@ impl State {
             return Err(Rejected::NotExpired(name));
         }
         self.forget_pulled(&name, |_, _| true);
+        self.forget_releases(&name);
         let mut changes = Changes::default();
         if self.is_clearing(&name) || self.is_empty(&name) {
             return Ok((Outcome::Deleted, changes));

@@ -6,8 +6,8 @@ use std::{
 };
 
 use model::{
-    Author, AwaitedRun, Baseline, Deploy, EventKind, FeatureLevel, Generation, Instruction, Mode, NodeId,
-    Operation, Release, ReplacedSettings, ReplicaTemplate, Revision, RevisionHash, RevisionNumber,
+    Author, AwaitedRun, Baseline, Deploy, EventKind, FeatureLevel, Generation, Instruction, LastRelease,
+    Mode, NodeId, Operation, ReplacedSettings, ReplicaTemplate, Revision, RevisionHash, RevisionNumber,
     RevisionStatus, Rollout, RolloutPhase, Runs, Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
 };
 
@@ -92,7 +92,7 @@ impl State {
         let generation = service.generation.next();
         let template = apply.spec.template.to_arc();
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
-        let last_release = release(&service, &apply, revision).or_else(|| service.last_release.clone());
+        let last_release = self.last_release_after(&service, &apply, revision);
         let replaced_exposure = self.replaced_exposure(&service, &apply);
         if revision != service.revision {
             self.record_deploy(&key, revision, apply.author, apply.at);
@@ -134,6 +134,18 @@ impl State {
         self.start_rollout(next, revision, apply.at);
         let rollout = revision != service.revision;
         Ok((Outcome::Changed { revision, rollout }, changes))
+    }
+
+    /// A release that absorbs an unfinished one returns to where that one began.
+    fn last_release_after(&self, old: &Service, apply: &Apply, to: RevisionNumber) -> Option<LastRelease> {
+        let Some(new) = release(old, apply, to) else { return old.last_release.clone() };
+        let is_absorbed = |last: &LastRelease| {
+            self.release(new.number).is_some_and(|release| release.absorbed.contains(&last.number))
+        };
+        Some(match old.last_release.clone().filter(is_absorbed) {
+            Some(last) => LastRelease { from: last.from, replaced: last.replaced.or(new.replaced), ..new },
+            None => new,
+        })
     }
 
     /// Gives the images of a service and its revisions the platforms that they have in an apply. This starts neither a
@@ -220,7 +232,7 @@ impl State {
             resumes: false,
             scripts: None,
             replaced_exposure: None,
-            last_release: apply.release.map(|number| Release {
+            last_release: apply.release.map(|number| LastRelease {
                 number,
                 from: None,
                 to: revision,
@@ -474,7 +486,7 @@ impl State {
 }
 
 /// Returns the record of an apply. The retry of a failed rollout has none, because it belongs to the first attempt.
-fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<Release> {
+fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<LastRelease> {
     let has_failed = old.revision != to || matches!(old.rollout.phase, RolloutPhase::Paused { .. });
     let is_retry =
         has_failed && *old.spec == apply.spec && old.last_release.as_ref().is_some_and(|it| it.to == to);
@@ -492,7 +504,7 @@ fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<Release> 
     });
     // A canary that this apply supersedes was never released.
     let from = baseline(old).filter(|_| to != old.revision).unwrap_or(old.revision);
-    Some(Release { number, from: Some(from), to, replaced })
+    Some(LastRelease { number, from: Some(from), to, replaced })
 }
 
 fn new_rollout(

@@ -7,7 +7,8 @@ use client::Consistency;
 use model::Name;
 
 use super::{
-    ComposeOptions, Kind, ListOptions, OneService, OutputFormat, Pull, Selector, SeveralServices, Stale,
+    ComposeOptions, Kind, ListOptions, OneService, OptionalService, OutputFormat, Pull, Selector,
+    SeveralServices, Stale,
     kind::{leading_kind, with_kind},
     value::read_duration,
 };
@@ -91,6 +92,9 @@ pub struct Apply {
     /// Wait, and if the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
     #[arg(long)]
     pub atomic: bool,
+    /// Deploy nothing if a newer Git commit is deployed (exit code 7)
+    #[arg(long)]
+    pub refuse_older: bool,
 
     #[command(flatten)]
     pub waiting: Waiting,
@@ -310,23 +314,23 @@ pub enum Rollout {
         #[command(flatten)]
         stale: Stale,
     },
-    /// List the stored revisions with their results, and who deployed them
+    /// List the revisions of a service, or without one the releases, with their results and authors
     History {
         #[command(flatten)]
-        service: OneService,
+        service: OptionalService,
         #[command(flatten)]
         list: ListOptions,
         #[command(flatten)]
         stale: Stale,
     },
-    /// Roll back to an earlier revision
+    /// Roll back to an earlier revision, or take back a release
     Undo {
         #[command(flatten)]
-        service: OneService,
+        service: OptionalService,
         /// Number of the revision (default: the stable revision that ran before the current one)
         #[arg(long, alias = "to-revision", value_name = "N", add = completion::revisions())]
         to: Option<u64>,
-        /// Take back the whole apply that last changed the service: other services, settings, configs and secrets
+        /// Take back the whole apply that last changed the service or namespace: services, settings, configs and secrets
         #[arg(long, value_name = "N", require_equals = true, conflicts_with = "to")]
         release: Option<Option<u64>>,
         /// Let older images start on data that newer ones have written

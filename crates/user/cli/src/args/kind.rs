@@ -98,6 +98,22 @@ impl OneService {
     }
 }
 
+/// Like [`OneService`], for a command that also has a meaning for a whole namespace.
+#[derive(Clone, Debug, ClapArgs)]
+pub struct OptionalService {
+    /// Name of the service
+    #[arg(id = "service", value_name = "SERVICE", value_parser = check_service, add = completion::services())]
+    first: Option<String>,
+    #[arg(id = "after_kind", hide = true, value_parser = check_service)]
+    second: Option<String>,
+}
+
+impl OptionalService {
+    pub fn target(&self) -> Result<Option<Target>, Failure> {
+        self.first.clone().map(|first| OneService { first, second: self.second.clone() }.target()).transpose()
+    }
+}
+
 #[derive(Clone, Debug, ClapArgs)]
 pub struct SeveralServices {
     /// Names of the services

@@ -69,7 +69,7 @@ pub use self::{
         Support, Top, TopKind,
     },
     job::Job,
-    kind::{Kind, KindName, OneService, Selector, SeveralServices, leading_kind, with_kind},
+    kind::{Kind, KindName, OneService, OptionalService, Selector, SeveralServices, leading_kind, with_kind},
     node::{Cordon, Drain, Node, Uncordon},
     notify::{Format as NotifyFormat, NewReceiver, Notify},
     oidc::{NewRule, Oidc},

@@ -270,6 +270,8 @@ pub fn answer() -> ClusterStatus {
     let slot = Slot::new(2).expect("a slot");
     let placed = model::EventKind::ReplicaPlaced { replica: ReplicaId(11), slot, node: NodeId(7) };
     ClusterStatus {
+        version: 1,
+        releases: Vec::new(),
         narrowed_to: Vec::new(),
         stale: None,
         services: vec![view(service(&manifest("  replicas: 4\n")))],

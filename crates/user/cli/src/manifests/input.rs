@@ -19,6 +19,8 @@ pub struct Input {
     pub manifests: Manifests,
     /// As they were translated, without later changes of their objects.
     pub projects: Vec<Translation>,
+    /// The folder of the first project or manifest, whose Git commit a release records.
+    pub folder: std::path::PathBuf,
     /// The namespace of services that the command line names without one.
     pub namespace: Name,
     /// `--change-mounts`.
@@ -72,6 +74,7 @@ impl Input {
                 .flat_map(|project| &project.builds)
                 .map(|build| build.image.clone())
                 .collect(),
+            folder: projects.first().map_or_else(|| ".".into(), |project| project.directory.clone()),
             builds_only_missing: false,
             hides_builds: false,
             only_started: BTreeSet::new(),

@@ -235,6 +235,26 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
     Table::new(&headings, found.iter().map(row).collect())
 }
 
+pub fn releases(releases: &[model::Release], clock: &Clock, width: Width) -> Table {
+    let headings = width
+        .columns(&["RELEASE", "STATUS", "AGE", "COMMIT", "BY", "CHANGES", "REASON"], &["REPOSITORY", "JOB"]);
+    let row = |release: &model::Release| {
+        let [name, repository, of_job, job] = author(release.author.as_ref(), width);
+        let changes = release.changes().map(|part| format!("{}@{}", part.key.name, part.revision));
+        let normal = vec![
+            release.number.to_string(),
+            release.state.as_str().to_owned(),
+            clock.age(release.started_at),
+            release.options.commit.as_ref().map_or(of_job, |commit| commit.id.clone()),
+            name,
+            text_or_dash(&Vec::from_iter(changes).join(",")),
+            text_or_dash(&release.reason()),
+        ];
+        width.cells(normal, || vec![repository, job])
+    };
+    Table::new(&headings, releases.iter().map(row).collect())
+}
+
 /// Describes the first deploy of a revision, which tells it from others with the same image name: `5d41402abc by ann`.
 fn origin(revision: &Revision) -> Option<String> {
     let [name, _, commit, _] = author(Some(&revision.deploys.first()?.author), Width::Normal);

@@ -19,7 +19,7 @@ use client::{
     Client,
     query::StatusQuery,
     status::ClusterStatus,
-    wait::{Outcome, Verdict, rollouts, runs::complete},
+    wait::{Outcome, Verdict, releases::Released, rollouts, runs::complete},
     watch::StatusWatch,
 };
 use model::{ServiceKey, WaitingOn};
@@ -33,10 +33,12 @@ use crate::{
 };
 
 /// The last part of a service that has to work for a wait to succeed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Scope {
     Replicas,
     Routes,
+    /// Like `Routes`, by the rules for a release.
+    Release(Released),
 }
 
 /// Waits if the user has requested it with `--wait`.
@@ -71,7 +73,8 @@ pub async fn interruptible(
     with_advice(client, targets, timeout, Scope::Routes).await
 }
 
-async fn with_advice(
+/// Like [`interruptible`], for any scope.
+pub async fn with_advice(
     client: &mut Client,
     targets: Vec<WaitTarget>,
     timeout: Duration,
@@ -96,9 +99,11 @@ pub async fn follow(
         return Ok(Code::Done);
     }
     let query = StatusQuery::named(targets.iter().map(WaitTarget::service)).with_events(exits::EVENT_LIMIT);
-    let mut watch = StatusWatch::after_change(client, &query);
+    let released = if let Scope::Release(released) = &scope { released.clone() } else { Released::default() };
+    let mut watch =
+        StatusWatch::after_change(client, &StatusQuery { releases_from: released.atomic, ..query });
     let mut open: BTreeMap<_, _> = targets.into_iter().map(|it| (it.service().to_string(), it)).collect();
-    let mut follower = Follower::default();
+    let mut follower = Follower { released, ..Follower::default() };
     while driver.next_round() {
         let news = async {
             tokio::select! {
@@ -116,10 +121,11 @@ pub async fn follow(
         open.retain(|_, target| follower.update(target, driver).is_none());
     }
     drop(watch);
-    let Follower { last: Some(answer), exits, outputs, results, .. } = follower else {
+    let Follower { last: Some(answer), exits, outputs, results, released, .. } = follower else {
         return Ok(driver.worst());
     };
     outputs.warn_of_gaps();
+    crate::verbs::deploy::apply::warn_of(&released.warnings(&answer));
     match driver.worst().is_deployed() {
         true => report(&rollouts::warnings(&answer)),
         false => {
@@ -132,7 +138,8 @@ pub async fn follow(
     let deployed = results.into_iter().filter(|(_, outcome)| Code::from(*outcome).is_deployed());
     let routed: Vec<ServiceKey> = deployed.map(|(key, _)| key).filter(has_routes).collect();
     match scope {
-        Scope::Routes => routes::follow(client, &routed, &answer, driver).await?,
+        Scope::Release(_) if released.abandoned(&answer).is_some() => {}
+        Scope::Routes | Scope::Release(_) => routes::follow(client, &routed, &answer, driver).await?,
         Scope::Replicas => routes::warn(client, &routed).await,
     }
     Ok(driver.worst())
@@ -140,6 +147,7 @@ pub async fn follow(
 
 #[derive(Default)]
 struct Follower {
+    released: Released,
     last: Option<ClusterStatus>,
     results: BTreeMap<ServiceKey, Outcome>,
     exits: ExitReporter,
@@ -179,7 +187,7 @@ impl Follower {
     fn verdict(&self, target: &WaitTarget) -> Option<Verdict> {
         let answer = self.last.as_ref()?;
         let (found, began) = (answer.service(target.service()), runs::command_start(answer));
-        Some(match (rollouts::evaluate(target, found, &answer.nodes), found) {
+        let verdict = match (rollouts::evaluate(target, found, &answer.nodes), found) {
             (verdict, None) => verdict,
             (Verdict::Open(step, doubt), Some(found)) => {
                 let doubt = rollouts::failed_dependency(found, &self.results).or(doubt);
@@ -191,7 +199,8 @@ impl Follower {
                 of_hook
                     .unwrap_or_else(|| Verdict::Ended(outcome, complete(target, found, began, outcome, text)))
             }
-        })
+        };
+        Some(self.released.judge(target.service(), verdict, answer))
     }
 
     /// Describes the step at which the deadline finds a target.

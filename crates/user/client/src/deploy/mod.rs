@@ -51,6 +51,10 @@ pub struct Deployment {
     pub warnings: Vec<String>,
     /// The scripts that the caller runs again after the apply.
     pub started_later: BTreeSet<ServiceKey>,
+    /// `None` for a change of single fields, which is no release.
+    pub release: Option<model::ReleaseOptions>,
+    /// The apply fails with a conflict if a later release than this one has deployed a commit.
+    pub newest_known_release: Option<u64>,
 }
 
 impl Deployment {
@@ -92,12 +96,27 @@ impl Deployment {
             expected,
             warnings: Vec::new(),
             started_later: BTreeSet::new(),
+            release: None,
+            newest_known_release: None,
         })
     }
 
     /// Iterates over the objects that [`Deployment::prune`] is to delete.
     pub fn deletions(&self) -> impl Iterator<Item = &ObjectKey> {
         self.pruning.iter().flat_map(|pruning| &pruning.deleted)
+    }
+
+    /// Returns the options with which the leader takes back a failure, and prunes after a success.
+    pub fn atomic(&self, timeout: model::Millis) -> model::Atomic {
+        let mut atomic = model::Atomic { timeout, ..Default::default() };
+        for key in self.deletions().cloned() {
+            match key {
+                ObjectKey::Service(key) => atomic.pruned_services.push(key),
+                ObjectKey::ValueSet(key) => atomic.pruned_sets.push(key),
+                ObjectKey::Namespace(_) => {}
+            }
+        }
+        atomic
     }
 
     pub fn has_changes(&self) -> bool {
@@ -108,11 +127,16 @@ impl Deployment {
     pub async fn apply(&mut self, client: &mut Client) -> Result<Plan, Error> {
         let mut declared = self.plan.declarations();
         for service in declared.iter_mut().filter_map(Declaration::as_service_mut) {
-            let origin = self.origins.remove(&service.key);
+            let origin = self.origins.get(&service.key).cloned();
             service.annotations.extend(origin.map(|it| (Volume::ORIGIN.to_owned(), it)));
         }
         self.application.record(&mut declared);
-        let options = v1::ApplyRequest { brief: true, ..Default::default() };
+        let options = v1::ApplyRequest {
+            brief: true,
+            release: self.release.as_ref().map(Into::into),
+            newest_known_release: self.newest_known_release,
+            ..Default::default()
+        };
         let mut done = Plan::request(client, declared, &options, &mut self.expected).await?;
         done.complete(&self.plan, |key| self.application.changes_owner(&key));
         Ok(done)

@@ -24,6 +24,8 @@ pub struct Plan {
     pub value_sets: Vec<(ValueSetDeclaration, v1::ValueSetResult)>,
     /// The declared services, and then the others that use a changed config or secret.
     pub services: Vec<ServiceChange>,
+    /// The release that an apply has begun or joined.
+    pub release: Option<model::Release>,
 }
 
 #[derive(Debug)]
@@ -47,10 +49,11 @@ impl Plan {
         options: &v1::ApplyRequest,
         expected: &mut Option<Expected>,
     ) -> Result<Plan, Error> {
-        let v1::ApplyResponse { namespaces, value_sets, results, affected } =
+        let v1::ApplyResponse { namespaces, value_sets, results, affected, release } =
             amend::apply(client, &mut declarations, options, expected.as_mut()).await?;
         let (mut namespaces, mut value_sets) = (namespaces.into_iter(), value_sets.into_iter());
         let (mut plan, mut results) = (Plan::default(), results.into_iter());
+        plan.release = decoded(release.map(TryInto::try_into).transpose())?;
         for declaration in declarations {
             match declaration {
                 Declaration::Namespace(declared) => {

@@ -11,6 +11,7 @@ mod kept_zone;
 mod node;
 mod problem;
 mod receiver;
+mod release;
 mod replica;
 mod route;
 mod service;
@@ -23,8 +24,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 pub use self::{
-    access::*, cluster::*, declared::*, job::*, kept_zone::*, node::*, problem::*, receiver::*, replica::*,
-    route::*, service::*, traffic::*, usage::*, volume::*,
+    access::*, cluster::*, declared::*, job::*, kept_zone::*, node::*, problem::*, receiver::*, release::*,
+    replica::*, route::*, service::*, traffic::*, usage::*, volume::*,
 };
 use crate::display::utc;
 pub use crate::metadata::Metadata;

@@ -209,7 +209,7 @@ pub struct JobIdentity {
     pub job: String,
 }
 
-fn deploy(deploy: &model::Deploy) -> Deploy {
+pub(super) fn deploy(deploy: &model::Deploy) -> Deploy {
     let model::Author { name, job, is_ci: _, commit: _ } = deploy.author.clone();
     let job = job.map(|model::JobIdentity { issuer, repository, commit, job }| JobIdentity {
         issuer,

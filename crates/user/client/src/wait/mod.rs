@@ -8,6 +8,7 @@ pub mod rollouts;
 pub mod drain;
 pub mod instructions;
 pub mod moves;
+pub mod releases;
 pub mod routes;
 
 pub mod hints;

@@ -154,7 +154,7 @@ fn evaluate_availability(found: &ServiceView) -> Verdict {
     Verdict::Ended(Outcome::Done, text)
 }
 
-fn lacks_replicas(found: &ServiceView) -> bool {
+pub(super) fn lacks_replicas(found: &ServiceView) -> bool {
     let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
     found.available + left_out < found.wanted
 }
@@ -240,7 +240,9 @@ pub fn unplaceable(reason: &Unplaceable) -> Doubt {
 
 /// Returns the doubt about a service that waits for another one, if that has failed according to `results`.
 pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Outcome>) -> Option<Doubt> {
-    found.service.dependencies().find_map(|key| {
+    found.waiting_on.iter().find_map(|waiting| {
+        let WaitingOn::Dependency { service } = &waiting.on else { return None };
+        let key = ServiceKey { name: service.clone(), ..found.service.key.clone() };
         let outcome = *results.get(&key)?;
         let patience = match outcome {
             // For the cluster, these rollouts are still in progress.
@@ -249,9 +251,8 @@ pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Out
             Outcome::RolledBack | Outcome::FailedAndPaused => FAILED_DEPENDENCY_TIMEOUT,
             _ => return None,
         };
-        let awaited = WaitingOn::Dependency { service: key.name.clone() };
         let text = format!("cannot start before {key}, which it depends on");
-        found.waiting_on.iter().any(|it| it.on == awaited).then_some(Doubt { patience, outcome, text })
+        Some(Doubt { patience, outcome, text })
     })
 }
 

@@ -15,6 +15,7 @@ mod events;
 mod host_loss;
 mod images;
 mod nodes;
+mod releases;
 mod routes;
 mod volumes;
 
@@ -32,6 +33,7 @@ pub fn router() -> Router {
         .route("/", page(overview::show))
         .route("/services", page(workloads::services))
         .route("/jobs", page(workloads::jobs))
+        .route("/releases", page(releases::show))
         .route("/routes", page(routes::show))
         .route("/volumes", page(volumes::show))
         .route("/volumes/{namespace}/{name}", page(backups::show))

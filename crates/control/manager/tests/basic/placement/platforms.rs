@@ -110,6 +110,7 @@ fn a_push_of_several_platforms_is_found_by_each_digest_and_restarts_no_unchanged
     let push = |test: &mut Test, digest: &Digest, manifests: &[(&Digest, &str)]| {
         let platform = |architecture| Platform::linux(architecture).unwrap();
         let image = model::PushedImage {
+            inputs: None,
             name: model::PushedName::parse("app").unwrap(),
             digest: digest.clone(),
             pushed_digest: Digest::of(b"with attestations"),

@@ -77,7 +77,7 @@ calls! { |asked|
 
 results! { |answer|
     ApplyResponse => {
-        let v1::ApplyResponse { results, affected, value_sets, namespaces } = answer;
+        let v1::ApplyResponse { results, affected, value_sets, namespaces, release: _ } = answer;
         let services = results.iter().chain(affected).map(|result| {
             json!({
                 "service": named(&result.service),

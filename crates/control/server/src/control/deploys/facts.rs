@@ -32,12 +32,29 @@ const MAX_QUESTIONS: usize = 3;
 const MAX_IMAGE_VOLUMES: usize = 64;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Intent {
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Intent {
     Apply,
+    /// See [`Request::Release`].
+    Release {
+        options: model::ReleaseOptions,
+        newest_known: Option<u64>,
+    },
     DryRun,
     /// A dry run of the server before an apply.
     Preparation,
+}
+
+impl Intent {
+    fn request(self, declarations: Vec<Declaration>) -> Request {
+        match self {
+            Intent::Apply => Request::Apply { declarations, dry_run: false },
+            Intent::Release { options, newest_known } => {
+                Request::Release { declarations, options, newest_known }
+            }
+            Intent::DryRun | Intent::Preparation => Request::Apply { declarations, dry_run: true },
+        }
+    }
 }
 
 impl Control {
@@ -55,8 +72,7 @@ impl Control {
         }
         let mut questions = 0;
         loop {
-            let request =
-                Request::Apply { declarations: declarations.to_vec(), dry_run: intent != Intent::Apply };
+            let request = intent.clone().request(declarations.to_vec());
             let error = match self.event_loop.request(request).await.map_err(stopped)? {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,

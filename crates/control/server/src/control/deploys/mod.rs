@@ -1,7 +1,7 @@
 //! The calls that change services, jobs, configs, secrets and namespaces. Start at [`write`].
 
 mod clear_namespace;
-mod facts;
+pub(super) mod facts;
 mod namespaces;
 mod platforms;
 mod ports;

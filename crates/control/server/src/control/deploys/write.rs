@@ -28,6 +28,7 @@ impl Control {
         self.check_knows_allowance(&request).await?;
         let (dry_run, assumed_images) = (request.dry_run, std::mem::take(&mut request.assumed_images));
         let answer = if request.brief { Answer::Brief } else { Answer::Full };
+        let intent = read_intent(&request)?;
         let mut declarations = request.into_declarations().map_err(invalid)?;
         let mut declared = BTreeSet::new();
         for declaration in &declarations {
@@ -45,7 +46,7 @@ impl Control {
             );
         }
         let published = ports::published(&declarations);
-        let reply = self.apply_declarations(declarations, dry_run, may_read.as_ref()).await?;
+        let reply = self.apply_declarations(declarations, intent, may_read.as_ref()).await?;
         let result = |applied: &Applied| match applied {
             Applied::Service(service) if !declared.contains(&ObjectKey::Service(service.service.clone())) => {
                 ObjectResult::Affected(apply_result(service, answer, &binding))
@@ -53,6 +54,7 @@ impl Control {
             _ => object_result(applied, answer, dry_run, &binding),
         };
         let mut response: v1::ApplyResponse = reply.applied.iter().map(result).collect();
+        response.release = reply.release.filter(|it| it.is_within(may_read.as_ref())).map(|it| (&*it).into());
         if dry_run {
             self.add_port_obstacles(&published, may_read.is_some(), &mut response.results).await;
         }
@@ -63,11 +65,10 @@ impl Control {
     pub(crate) async fn apply_declarations(
         &self,
         mut declarations: Vec<Declaration>,
-        dry_run: bool,
+        intent: Intent,
         may_read: Option<&model::NamespaceSet>,
     ) -> Result<Reply, Status> {
-        self.add_platforms(&mut declarations, dry_run, may_read).await?;
-        let intent = if dry_run { Intent::DryRun } else { Intent::Apply };
+        self.add_platforms(&mut declarations, intent == Intent::DryRun, may_read).await?;
         self.apply_with_facts(&mut declarations, intent, may_read).await
     }
 
@@ -169,6 +170,18 @@ impl Control {
         let reply = self.request_as(request, may_read.as_ref()).await?;
         reply.services().next().cloned().ok_or_else(|| Status::internal("the answer to the request is empty"))
     }
+}
+
+fn read_intent(request: &v1::ApplyRequest) -> Result<Intent, Status> {
+    let options = match request.release.clone() {
+        _ if request.dry_run => return Ok(Intent::DryRun),
+        None => return Ok(Intent::Apply),
+        Some(options) => model::ReleaseOptions::try_from(options).map_err(invalid)?,
+    };
+    if options.commit.as_ref().is_some_and(|commit| !model::Commit::is_id(&commit.id)) {
+        return Err(invalid("the id of a commit has at most 80 letters, digits and hyphens"));
+    }
+    Ok(Intent::Release { options, newest_known: request.newest_known_release })
 }
 
 pub(crate) fn refusal(mut error: RequestError, may_read: Option<&model::NamespaceSet>) -> Status {

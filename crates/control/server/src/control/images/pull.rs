@@ -10,6 +10,7 @@ use tonic::Status;
 use super::pushed::check_namespaces;
 use crate::{
     access::Authorized,
+    control::deploys::facts::Intent,
     control::{Control, login_for},
     grpc_errors::invalid,
 };
@@ -77,7 +78,7 @@ impl Control {
         let declared = manifest::parse("the image", &manifest.to_string());
         let declarations = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.objects;
         check_namespaces(&self.event_loop.local_view().state, &declarations, may_read)?;
-        let reply = self.apply_declarations(declarations, true, may_read).await?;
+        let reply = self.apply_declarations(declarations, Intent::DryRun, may_read).await?;
         let resolved = reply.services().next().and_then(|applied| applied.current.as_ref());
         let image = resolved.map(|service| service.spec.template.main.image.clone());
         image.ok_or_else(|| Status::internal("the image was not resolved"))

@@ -45,6 +45,9 @@ struct Wanted {
     /// `None` for clients that know no timeline.
     event_filter: Option<v1::status_request::EventFilter>,
     only_events: bool,
+    releases_from: Option<u64>,
+    /// The namespaces that the caller may read; `None` for all.
+    visible: Option<model::NamespaceSet>,
     /// Whether a stale read is allowed: the answer is the state that this server has.
     allows_stale: bool,
 }
@@ -177,11 +180,11 @@ pub(crate) fn leadership_lost() -> Status {
 }
 
 fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> {
-    let (visible_namespaces, allows_stale) = (asked.visible_namespaces(), asked.allows_stale());
+    let (visible, allows_stale) = (asked.visible_namespaces(), asked.allows_stale());
     let request = asked.into_inner();
     let services = match request.services {
         None => Selection::None,
-        Some(Services::All(_)) => visible_namespaces.map_or(Selection::All, Selection::Narrowed),
+        Some(Services::All(_)) => visible.clone().map_or(Selection::All, Selection::Narrowed),
         Some(Services::Namespace(namespace)) => Selection::Namespace(namespace),
         Some(Services::Named(named)) => {
             let keys = named.keys.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
@@ -193,13 +196,26 @@ fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> 
         limit => MAX_EVENTS.min(limit as usize),
     };
     let events = request.events.then_some(limit);
-    let v1::StatusRequest { on_node, nodes, only_events, event_filter, .. } = request;
-    Ok(Wanted { services, on_node, nodes, events, event_filter, only_events, allows_stale })
+    let v1::StatusRequest { on_node, nodes, only_events, event_filter, releases_from, .. } = request;
+    Ok(Wanted {
+        services,
+        on_node,
+        nodes,
+        events,
+        event_filter,
+        only_events,
+        releases_from,
+        visible,
+        allows_stale,
+    })
 }
 
 /// Returns whether a watcher needs the next answer. A change of the time alone is ignored.
 fn differs(last: &v1::StatusResponse, next: &v1::StatusResponse) -> bool {
-    last.services != next.services || last.nodes != next.nodes || last.events != next.events
+    last.services != next.services
+        || last.nodes != next.nodes
+        || last.events != next.events
+        || last.releases != next.releases
 }
 
 fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
@@ -219,11 +235,21 @@ fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
         services: services.map(|service| service_status(view, service, is_wanted, now)).collect(),
         nodes: if wanted.nodes { node_statuses(view) } else { Vec::new() },
         events: wanted.events.map(|limit| events(view, wanted, limit)).unwrap_or_default(),
+        releases: wanted.releases_from.map(|first| releases(view, wanted, first)).unwrap_or_default(),
         server_version: version::get().to_owned(),
         now_unix_ms: now.0,
         narrowed_to: wanted.services.visible_namespaces(),
         stale: None,
     }
+}
+
+fn releases(view: &View, wanted: &Wanted, first: u64) -> Vec<v1::StoredRelease> {
+    let selected = view.state.releases().filter(|release| {
+        release.number >= first
+            && release.services.iter().any(|part| wanted.services.includes(&part.key))
+            && release.is_within(wanted.visible.as_ref())
+    });
+    selected.map(|release| (&**release).into()).collect()
 }
 
 fn service_status(

@@ -40,6 +40,9 @@ pub struct Up {
     /// If the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
     #[arg(long)]
     pub atomic: bool,
+    /// Deploy nothing if a newer Git commit is deployed (exit code 7)
+    #[arg(long)]
+    pub refuse_older: bool,
     #[command(flatten)]
     pub creation: Creation,
     /// Like --detach, but new containers stay stopped until `wharf compose start`

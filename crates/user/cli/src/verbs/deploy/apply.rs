@@ -5,6 +5,7 @@ mod commits;
 pub mod deployed;
 mod earlier_routes;
 mod earlier_volumes;
+mod execution;
 pub mod local_data;
 mod older_servers;
 pub mod origin;
@@ -12,11 +13,11 @@ mod projects;
 mod running_mounts;
 mod sharing;
 
-use std::{collections::BTreeSet, fmt::Display, time::Instant};
+use std::fmt::Display;
 
 use client::{
     Client,
-    deploy::{Deployment, Plan},
+    deploy::Deployment,
     text::{lines, one_line},
 };
 pub use client::{
@@ -24,11 +25,9 @@ pub use client::{
     deploy::{ANNOTATION, Ownership},
 };
 use manifest::Manifests;
-use model::ServiceKey;
 use owo_colors::OwoColorize;
 use proto::v1;
 
-use super::{previews, release};
 use crate::{
     args::{self, Global, ManifestFiles, Waiting},
     connect::connect,
@@ -39,7 +38,7 @@ use crate::{
         plan::{self, Detail},
         ports, report, say,
     },
-    wait::{self, WaitTarget},
+    wait::WaitTarget,
 };
 
 pub use deployed::Deployed;
@@ -47,7 +46,11 @@ pub use deployed::Deployed;
 pub use projects::{deploy, orphan_warning, prepare, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
-    let ownership = Ownership { is_atomic: args.atomic, ..Ownership::from(&args.manifests) };
+    let ownership = Ownership {
+        is_atomic: args.atomic,
+        refuses_older: args.refuse_older,
+        ..Ownership::from(&args.manifests)
+    };
     let mut input = manifests::read_named(global, args.manifests)?;
     input.consent = args.consent;
     let client = &mut connect(global).await?;
@@ -84,72 +87,7 @@ pub async fn apply(
     expected: Option<Expected>,
 ) -> Result<Vec<WaitTarget>, Failure> {
     let mut deployment = Deployment::plan(client, manifests, &Ownership::default(), expected, &[]).await?;
-    Ok(show_and_apply(client, &mut deployment).await?.targets())
-}
-
-/// Prints the plan and applies it, without pruning. Returns the completed changes.
-async fn show_and_apply(client: &mut Client, deployment: &mut Deployment) -> Result<Plan, Failure> {
-    let text = plan::describe(deployment, Detail::Summary);
-    if !text.is_empty() {
-        say(text.trim_end());
-    }
-    print_warnings(deployment)?;
-    let done = deployment.apply(client).await?;
-    done.namespaces.iter().map(plan::namespace_done).for_each(say);
-    for (set, result) in &done.value_sets {
-        say(format_args!("{} {}", set.key, plan::coloured(result.outcome())));
-    }
-    done.services.iter().map(plan::done).for_each(say);
-    let namespaces = done.declarations().iter().map(|object| object.key().namespace().clone()).collect();
-    previews::note_expiry(client, namespaces).await;
-    Ok(done)
-}
-
-/// Applies the manifests and then prunes. With `--wait`, it prunes only after all rollouts have succeeded.
-async fn execute(
-    client: &mut Client,
-    mut deployment: Deployment,
-    ownership: &Ownership,
-    waiting: &Waiting,
-    only_started: &BTreeSet<ServiceKey>,
-) -> Result<Code, Failure> {
-    let done = show_and_apply(client, &mut deployment).await?;
-    let began = Instant::now();
-    let targets = done.targets().into_iter().map(|target| match target {
-        WaitTarget::Runs { service, generation, revision } if only_started.contains(&service) => {
-            WaitTarget::Starts { service, generation, revision }
-        }
-        target => target,
-    });
-    let result = wait::if_requested(client, targets.collect(), waiting).await;
-    match result {
-        Ok(code) if release::has_failed(code) && ownership.is_atomic => {
-            return release::take_back(client, &done, code, waiting).await;
-        }
-        Ok(code) if release::has_failed(code) => release::advise(&done),
-        Ok(_) | Err(_) => {}
-    }
-    if deployment.deletions().next().is_none() {
-        return result;
-    }
-    if !matches!(result, Ok(Code::Done)) {
-        report(match result {
-            Ok(Code::AwaitsPromotion) => "nothing was pruned; repeat the command after the promotion\n",
-            Ok(_) | Err(_) => "nothing was pruned, because the apply has not succeeded\n",
-        });
-        return result;
-    }
-    let help = "the manifests were applied; repeat the command to delete the listed objects";
-    let pruned = deployment.prune(client).await.map_err(|error| error.help(help))?;
-    pruned.describe_kept(&deployment.known).lines().for_each(say);
-    let mut targets = Vec::new();
-    for key in &pruned.deleted {
-        let state = if key.as_service().is_some() { "is being deleted" } else { "deleted" };
-        say(format_args!("{} {state}", deployment.known.name(key)));
-        targets.extend(key.as_service().map(|service| WaitTarget::Gone { service: service.clone() }));
-    }
-    let timeout = waiting.timeout.saturating_sub(began.elapsed());
-    wait::if_requested(client, targets, &Waiting { timeout, ..*waiting }).await
+    Ok(execution::show_and_apply(client, &mut deployment, None).await?.targets())
 }
 
 pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deployment) -> Result<(), Failure> {

@@ -1,15 +1,82 @@
-//! Takes back whole releases: for `wharf rollout undo --release`, and after an apply that has failed.
+//! Lists releases, takes them back for `wharf rollout undo --release`, and watches that of an apply.
 
-use client::{Client, deploy::Plan, levels::require_level, status::decoded};
-use model::{FeatureLevel, ObjectKey, ServiceKey, ValueSetKey};
+use std::time::Duration;
+
+use client::{
+    Client,
+    deploy::Plan,
+    levels::require_level,
+    query::{self, StatusQuery},
+    status::{ClusterStatus, decoded},
+    views::{self, to_json},
+    wait::releases,
+};
+use model::{FeatureLevel, Name, ObjectKey, Release, ReleaseState, ServiceKey, ValueSetKey};
 use proto::v1::{self, apply_result::Outcome};
 
 use crate::{
-    args::Waiting,
+    args::{ListOptions, Waiting},
     exit::{Code, Failure},
-    output::{report, say},
-    wait::{self, WaitTarget},
+    output::{clock::Clock, eprint, format::List, notices, progress::Progress, report, say, tables},
+    wait::{self, Driver, WaitTarget},
 };
+
+/// The time by which the leader's deadline can follow that of the client, for example after an election.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
+
+pub async fn history(client: &mut Client, namespace: &Name, options: &ListOptions) -> Result<Code, Failure> {
+    require_level(client, FeatureLevel::STORED_RELEASES, "a history of releases").await?;
+    let mut answer = query::status(client, StatusQuery::namespace(namespace).only_releases()).await?;
+    eprint(&notices::text(&answer));
+    options.sort(&mut answer.releases, views::release)?;
+    let json = answer.releases.iter().map(|release| to_json(views::release(release))).collect();
+    options.print(List {
+        names: answer.releases.iter().map(|release| release.number.to_string()).collect(),
+        json: notices::wrap(&answer, options.output(), json),
+        table: tables::releases(&answer.releases, &Clock::at(answer.now), options.output().width()),
+    })?;
+    Ok(Code::Done)
+}
+
+/// Returns a service that a release has changed last. Without a number, the release is the newest one with changes.
+pub async fn service_of(
+    client: &mut Client,
+    namespace: &Name,
+    number: Option<u64>,
+) -> Result<ServiceKey, Failure> {
+    let services = query::status(client, StatusQuery::namespace(namespace)).await?.services;
+    let lasting = services
+        .into_iter()
+        .map(|found| found.service)
+        .filter(|it| client::amend::check_changeable(it).is_ok() && it.run_of().is_none());
+    let changed = lasting.filter_map(|service| Some((service.last_release?.number, service.key)));
+    let newest = changed.filter(|(last, _)| number.is_none_or(|number| number == *last)).max();
+    newest.map(|(_, key)| key).ok_or_else(|| {
+        Failure::new(format!("no service of namespace {namespace} has this release as its last one"))
+            .help(format!("`wharf rollout history -n {namespace}` lists them; to return further, deploy the older commit"))
+    })
+}
+
+/// Waits until the leader has ended an atomic release. Returns its result, and the release if it has succeeded.
+pub async fn await_end(
+    client: &mut Client,
+    begun: &Release,
+    timeout: Duration,
+) -> Result<(Code, Option<Release>), Failure> {
+    let (number, services) = (begun.number, begun.services.iter().map(|part| &part.key));
+    let query = StatusQuery { releases_from: Some(number), ..StatusQuery::named(services).only_releases() };
+    let mut last = None;
+    let judge = async |_: &mut Client, answer: &ClusterStatus| {
+        last = answer.release(number).cloned();
+        Ok(vec![releases::evaluate(last.as_ref())])
+    };
+    let continues = "the cluster finishes the release; `wharf rollout history` shows its result";
+    let (names, overdue) = ([format!("release {number}")], format!("has not ended yet; {continues}"));
+    let watch = async |driver: &mut Driver| driver.watch(client, query, &names, &overdue, judge).await;
+    let mut driver = Driver::new(Progress::new(), timeout.saturating_add(DEADLINE_MARGIN));
+    let code = driver.until_ctrl_c(continues, watch).await.map_err(|failure| failure.help(continues))?;
+    Ok((code, last.filter(|release| release.state == ReleaseState::Succeeded)))
+}
 
 /// Older servers would ignore the release, and undo one service.
 pub async fn require_support(client: &mut Client) -> Result<(), Failure> {
@@ -72,7 +139,7 @@ pub fn advise(done: &Plan) {
     }
 }
 
-/// Takes back an apply whose result was `code`. Returns the result of both.
+/// Takes back an apply whose result was `code`, for servers that store no releases. Returns the result of both.
 ///
 /// A retry does not take back the earlier apply, which may have worked for days in its other services. Nor is a first
 /// deploy deleted that only lacks its certificate.

@@ -12,9 +12,9 @@ use client::{
 use model::{Revision, RolloutPhase, Service, ServiceKey};
 use proto::v1;
 
-use super::modify;
+use super::{modify, release};
 use crate::{
-    args::{self, Global, ListOptions, Output, Rollout},
+    args::{self, Global, ListOptions, Output, Rollout, target::Target},
     exit::{Code, Failure},
     lookup,
     output::{clock::Clock, eprint, format::List, notices, plan::noun, print, report, say, tables},
@@ -32,31 +32,24 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let service = lookup::key(client, global, &service.target()?).await;
             status(client, service, &waiting, &format.output).await
         }
-        Rollout::History { service, list, .. } => {
-            let service = lookup::key(client, global, &service.target()?).await;
-            history(client, &service, &list).await
-        }
+        Rollout::History { service, list, .. } => match optional_key(client, global, service.target()?).await
+        {
+            Some(service) => history(client, &service, &list).await,
+            None => release::history(client, &global.namespace, &list).await,
+        },
         Rollout::Undo { service, release: Some(number), downgrade, waiting, .. } => {
-            let service = lookup::key(client, global, &service.target()?).await;
-            super::release::undo(client, &service, v1::UndoRelease { number, downgrade }, &waiting).await
+            let service = match optional_key(client, global, service.target()?).await {
+                Some(service) => service,
+                None => release::service_of(client, &global.namespace, number).await?,
+            };
+            release::undo(client, &service, v1::UndoRelease { number, downgrade }, &waiting).await
         }
         Rollout::Undo { service, to, waiting, .. } => {
-            let service = lookup::key(client, global, &service.target()?).await;
-            let request = v1::UndoRequest {
-                service: Some(v1::ServiceKey::from(&service)),
-                to_revision: to,
-                release: None,
-            };
-            // Only messages need it, and the request explains a missing service.
-            let before = query::service(client, &service).await.ok();
-            let answer = query::answer_for(client.undo(request).await, client, &service).await?;
-            let noun = before.as_ref().map_or("service", |it| noun(&it.service.spec));
-            say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
-            if let Some(before) = before.filter(|_| to.is_none()) {
-                report(&notices::undo_after_rollback(&before, answer.revision));
+            match optional_key(client, global, service.target()?).await {
+                Some(service) => undo(client, service, to, &waiting).await,
+                None => Err(Failure::new("no service is named")
+                    .help("name one, or take back the last release with --release")),
             }
-            let target = WaitTarget::runs(service, answer.generation, answer.revision);
-            wait::for_replicas(client, vec![target], &waiting).await
         }
         Rollout::Restart(args) => restart(client, global, args).await,
         Rollout::Pause { service } => {
@@ -92,6 +85,30 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             wait::for_replicas(client, vec![target], &waiting).await
         }
     }
+}
+
+async fn optional_key(client: &mut Client, global: &Global, target: Option<Target>) -> Option<ServiceKey> {
+    Some(lookup::key(client, global, &target?).await)
+}
+
+async fn undo(
+    client: &mut Client,
+    service: ServiceKey,
+    to: Option<u64>,
+    waiting: &args::Waiting,
+) -> Result<Code, Failure> {
+    let request =
+        v1::UndoRequest { service: Some(v1::ServiceKey::from(&service)), to_revision: to, release: None };
+    // Only messages need it, and the request explains a missing service.
+    let before = query::service(client, &service).await.ok();
+    let answer = query::answer_for(client.undo(request).await, client, &service).await?;
+    let noun = before.as_ref().map_or("service", |it| noun(&it.service.spec));
+    say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
+    if let Some(before) = before.filter(|_| to.is_none()) {
+        report(&notices::undo_after_rollback(&before, answer.revision));
+    }
+    let target = WaitTarget::runs(service, answer.generation, answer.revision);
+    wait::for_replicas(client, vec![target], waiting).await
 }
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {

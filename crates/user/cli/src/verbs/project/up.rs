@@ -132,7 +132,8 @@ pub(super) async fn deploy(
     let orphans = BTreeSet::from_iter(
         orphans.filter(|_| args.creation.remove_orphans && !prune).map(|orphan| orphan.key.clone()),
     );
-    let ownership = Ownership { prune, is_atomic: args.atomic, ..Ownership::default() };
+    let ownership =
+        Ownership { prune, is_atomic: args.atomic, refuses_older: args.refuse_older, ..Ownership::default() };
     if mode == Mode::DryRun {
         orphans.iter().for_each(|key| say(format_args!("would delete service {key}")));
         choice.renewed.iter().for_each(|key| {

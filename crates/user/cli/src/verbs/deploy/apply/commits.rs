@@ -1,15 +1,32 @@
-//! The Git commit of a project: revisions record it, so that a stale checkout is noticed before it reverts a site.
+//! The Git commit of a deploy. Releases record it, so that an older checkout is noticed before it reverts a site.
 
-use std::{path::Path, process::Command};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use compose::Translation;
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    status::ClusterStatus,
+};
+use deploy_planner::commits::{Order, Relation, order};
+use model::{Commit, ServiceKey, Timestamp};
 
-use super::Deployed;
+use super::{Ownership, warn_of};
 use crate::{
-    args::Consent,
-    exit::Failure,
+    exit::{Code, Failure},
+    manifests::Input,
     verbs::confirm::{confirm_danger, is_asked},
 };
+
+/// The checkout from which services are deployed.
+pub(super) struct Head {
+    pub commit: Commit,
+    folder: PathBuf,
+    services: Vec<ServiceKey>,
+    refuses_older: bool,
+}
 
 fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").current_dir(folder).args(arguments).output().ok()?;
@@ -21,40 +38,108 @@ pub(super) fn current(folder: &Path) -> Option<String> {
     git(folder, &["describe", "--always", "--dirty", "--exclude=*"])
 }
 
-pub(super) fn confirm_if_older(
-    project: &Translation,
-    deployed: &Deployed,
-    consent: Consent,
-) -> Result<(), Failure> {
-    let danger =
-        is_asked(consent).then(|| staleness(&project.directory, running(project, deployed)?)).flatten();
-    danger.map_or(Ok(()), |danger| confirm_danger(consent, &danger))
+fn time_of(folder: &Path, commit: &str) -> Option<Timestamp> {
+    let seconds = git(folder, &["log", "-1", "--no-show-signature", "--format=%ct", commit, "--"])?;
+    Some(Timestamp(seconds.parse::<u64>().ok()?.saturating_mul(1_000)))
 }
 
-/// Returns the commit of the latest deploy among the running revisions.
-fn running<'a>(project: &Translation, deployed: &'a Deployed) -> Option<&'a str> {
-    let services = project.services().filter_map(|service| deployed.view(&service.key));
-    // A restart or a new secret makes a revision without a commit.
-    let revisions = services.flat_map(|found| {
+impl Head {
+    /// Returns `None` outside of a repository.
+    pub(super) fn of(input: &Input, ownership: &Ownership) -> Result<Option<Head>, Failure> {
+        let (folder, refuses_older) = (input.folder.clone(), ownership.refuses_older);
+        let services = input.manifests.services().map(|service| service.key.clone()).collect();
+        match current(&folder).and_then(|id| Some(Commit { id, at: time_of(&folder, "HEAD")? })) {
+            None if refuses_older => {
+                let message = format!(
+                    "--refuse-older needs the Git commit of {}; nothing was changed",
+                    folder.display()
+                );
+                Err(Failure::new(message).help("`git log -1` in that folder says why it is unknown"))
+            }
+            commit => Ok(commit.map(|commit| Head { commit, folder, services, refuses_older })),
+        }
+    }
+
+    /// Refuses or asks before the builds, which take minutes and move tags.
+    pub(super) async fn check_early(&self, client: &mut Client, input: &Input) -> Result<(), Failure> {
+        let asks = is_asked(input.consent) && !input.projects.is_empty();
+        if !asks && !self.refuses_older {
+            return Ok(());
+        }
+        let (running, danger) = match self.compare(&self.deployed(client).await?)?.filter(|_| asks) {
+            Some((running, Order::Older)) => (running, "would replace with an older one"),
+            Some((running, Order::Unrelated)) => {
+                (running, "does not know. It may be out of date; see `git fetch`")
+            }
+            Some((_, Order::Newer)) | None => return Ok(()),
+        };
+        confirm_danger(
+            input.consent,
+            &format!("The project runs the commit {running}, which this checkout {danger}."),
+        )
+    }
+
+    /// Refuses or warns at the moment of the apply. With `--refuse-older`, returns the highest number that a release can have had.
+    pub(super) async fn check(&self, client: &mut Client) -> Result<Option<u64>, Failure> {
+        let deployed = self.deployed(client).await?;
+        if let Some((running, Order::Older)) = self.compare(&deployed)? {
+            let own = &self.commit.id;
+            warn_of(&[format!("the older commit {own} replaces {running}; --refuse-older prevents that")]);
+        }
+        Ok(self.refuses_older.then_some(deployed.version))
+    }
+
+    async fn deployed(&self, client: &mut Client) -> Result<ClusterStatus, client::Error> {
+        query::status(client, StatusQuery { releases_from: Some(0), ..StatusQuery::named(&self.services) })
+            .await
+    }
+
+    /// Returns the running commit, and the order of the own one.
+    fn compare(&self, deployed: &ClusterStatus) -> Result<Option<(String, Order)>, Failure> {
+        let Some((running, stated)) = running(deployed) else { return Ok(None) };
+        let git = |arguments: &[&str]| git(&self.folder, arguments);
+        let precedes = |one, other| git(&["merge-base", "--is-ancestor", one, other]).is_some();
+        let known = time_of(&self.folder, running);
+        let relation = match known {
+            Some(_) if precedes(running, "HEAD") => Relation::Ancestor,
+            Some(_) if precedes("HEAD", running) => Relation::Descendant,
+            Some(_) => Relation::Beside,
+            None if git(&["rev-parse", "--is-shallow-repository"]).as_deref() == Some("false") => {
+                Relation::Missing
+            }
+            None => Relation::BeyondClone,
+        };
+        match order(relation, self.commit.at, known.or(stated)) {
+            Order::Older if self.refuses_older => {
+                let message =
+                    format!("not deployed: the newer commit {running} came before {}", self.commit.id);
+                Err(Failure::new(message)
+                    .help("to go back, revert it or omit --refuse-older")
+                    .code(Code::Superseded))
+            }
+            order => Ok(Some((running.to_owned(), order))),
+        }
+    }
+}
+
+/// Returns the commit of the latest deploy, with its time if that is stored.
+fn running(deployed: &ClusterStatus) -> Option<(&str, Option<Timestamp>)> {
+    deployed.services.first()?;
+    // Older clients store no release. A restart or a new secret makes a revision without a commit.
+    let revisions = deployed.services.iter().flat_map(|found| {
         found.revisions.iter().filter(|revision| revision.number <= found.service.revision)
     });
-    let deploys = revisions.flat_map(|revision| &revision.deploys);
-    let (_, commit) = deploys.filter_map(|deploy| Some((deploy.at, deploy.author.commit.as_ref()?))).max()?;
+    let last_change = deployed.releases.iter().map(|release| release.since).max();
+    let deploys =
+        revisions.flat_map(|revision| &revision.deploys).filter(|deploy| Some(deploy.at) > last_change);
+    let of_revisions = deploys.filter_map(|model::Deploy { author, at }| {
+        let of_job = author.job.as_ref().filter(|_| last_change.is_none()).map(|job| &job.commit);
+        Some((at, author.commit.as_ref().or(of_job)?))
+    });
+    let of_release = deployed.releases.iter().rev().find_map(|release| release.deployed_commit());
+    let (id, at) =
+        of_revisions.max().map(|(_, id)| (id, None)).or(of_release.map(|it| (&it.id, Some(it.at))))?;
     // Other users have written this text, and it becomes an argument of git.
-    Some(commit.trim_end_matches("-dirty")).filter(|hash| hash.chars().all(|c| c.is_ascii_hexdigit()))
-}
-
-fn staleness(folder: &Path, running: &str) -> Option<String> {
-    let time = |commit| {
-        git(folder, &["log", "-1", "--no-show-signature", "--format=%ct", commit, "--"])?.parse::<i64>().ok()
-    };
-    let precedes = |one, other| git(folder, &["merge-base", "--is-ancestor", one, other]).is_some();
-    let own = time("HEAD")?;
-    let relation = match time(running) {
-        None => "does not know. It may be out of date; see `git fetch`",
-        Some(_) if precedes(running, "HEAD") => return None,
-        Some(theirs) if precedes("HEAD", running) || own < theirs => "would replace with an older one",
-        Some(_) => return None,
-    };
-    Some(format!("The project runs the commit {running}, which this checkout {relation}."))
+    let hash = id.trim_end_matches("-dirty");
+    (!hash.is_empty() && hash.chars().all(|c| c.is_ascii_hexdigit())).then_some((hash, at))
 }

@@ -16,8 +16,9 @@ use model::{Declaration, Digest, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
-    ANNOTATION, Deployed, Mode, Ownership, checkouts, commits, earlier_routes, earlier_volumes, local_data,
-    older_servers,
+    ANNOTATION, Deployed, Mode, Ownership, checkouts,
+    commits::{self, Head},
+    earlier_routes, earlier_volumes, execution, local_data, older_servers,
     origin::Origin,
     running_mounts::{self, dropped_image_volumes},
     sharing, warn_of,
@@ -38,6 +39,7 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
+    let head = Head::of(&input, ownership)?;
     let (ownership, mut warnings) = prepare(client, &mut input, ownership).await?;
     let with_hooks = input.manifests.services().filter(|service| service.spec.template.has_hooks()).count();
     let only_started = std::mem::take(&mut input.only_started);
@@ -54,7 +56,8 @@ pub async fn deploy(
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
-    let result = super::execute(client, deployment, &ownership, waiting, &only_started).await;
+    let result =
+        execution::execute(client, deployment, (&ownership, head.as_ref()), waiting, &only_started).await;
     warn_of(&warnings);
     if result.is_ok() {
         warn_of(&local_data::split_writes(client, &on_write).await);
@@ -104,7 +107,7 @@ pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarg
     build::push_all(client, &input).await?;
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
-    Ok(super::show_and_apply(client, &mut deployment).await?.targets())
+    Ok(execution::show_and_apply(client, &mut deployment, None).await?.targets())
 }
 
 /// Plans without building and pushing images.
@@ -170,9 +173,6 @@ async fn adapt(
         let origin = Origin::new(project, input);
         warnings.extend(origin.check(project, input, &deployed)?);
         note_files(project);
-        if mode == Mode::Apply {
-            commits::confirm_if_older(project, &deployed, input.consent)?;
-        }
         warnings.extend(local_data::warnings(project, &deployed, mode));
         let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
         ownership.inactive.extend(project.inactive.iter().cloned().map(key));
@@ -183,6 +183,11 @@ async fn adapt(
         orphans.retain(|orphan| input.manifests.services().all(|it| it.key != orphan.key));
         ownership.of_orphans = orphans.iter().find_map(|it| it.annotations.get(ANNOTATION)).cloned();
         warnings.extend(orphans.iter().filter(|_| !ownership.prune).map(|it| orphan_warning(&it.key)));
+    }
+    if mode == Mode::Apply
+        && let Some(head) = Head::of(input, &ownership)?
+    {
+        head.check_early(client, input).await?;
     }
     checkouts::describe(input);
     checkouts::create_data_volumes(input, &deployed);

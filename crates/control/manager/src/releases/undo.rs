@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Desired, FeatureLevel, ObjectKey, Release, Replica, Revision, RevisionStatus, Service, ServiceKey,
-    Timestamp, ValueSet, listing::first_few,
+    Desired, LastRelease, ObjectKey, Release, ReleaseState, Replica, Revision, RevisionStatus, Service,
+    ServiceKey, Timestamp, ValueSet, listing::first_few,
 };
 use store::{Apply, Command, PutValueSet, Rejected, State};
 
@@ -16,12 +16,16 @@ use crate::{
     requests::{Change, ObjectChange},
 };
 
-impl<C: Codec> Manager<C> {
-    /// Returns the number for the apply that is being handled: the index of its first entry in the log.
-    pub(crate) fn next_release(&self) -> Option<u64> {
-        (self.proposed_state().level() >= FeatureLevel::RELEASES).then(|| self.next_index())
-    }
+/// The effects of an undo that a user has to accept.
+#[derive(Clone, Copy)]
+pub(super) struct Consent {
+    /// Services that the release has created are deleted.
+    pub(super) deletes: bool,
+    /// Older images start on data that newer ones have written.
+    pub(super) downgrades: bool,
+}
 
+impl<C: Codec> Manager<C> {
     pub(crate) fn undo_release(
         &self,
         at: Timestamp,
@@ -30,21 +34,50 @@ impl<C: Codec> Manager<C> {
         downgrades: bool,
     ) -> Result<Change, RequestError> {
         let state = self.proposed_state();
-        let is_named = number.is_some();
         let last = self.kept_service(named)?.last_release.as_ref().map(|release| release.number);
-        let Some(number) = last.filter(|last| number.is_none_or(|number| number == *last)) else {
+        let owner = last.map(|last| {
+            let absorbing =
+                state.releases().rfind(|it| it.absorbed.contains(&last) && it.service(named).is_some());
+            absorbing.map_or(last, |release| release.number)
+        });
+        let Some(found) = owner.filter(|owner| number.is_none() || number == Some(*owner) || number == last)
+        else {
             let why =
-                last.map_or("none is recorded for it".to_owned(), |last| format!("its last one is {last}"));
+                owner.map_or("none is recorded for it".to_owned(), |last| format!("its last one is {last}"));
             return Err(RequestError::Invalid(format!(
                 "this release of {named} cannot be taken back, because {why}; `wharf rollout undo {named} --to N` returns one service"
             )));
         };
+        let consent = Consent { deletes: number.is_some(), downgrades };
+        let mut change = self.return_change(at, state.services_in(&named.namespace), found, consent)?;
+        let is_whole = |it: &&Arc<Release>| it.changes().all(|part| part.key.namespace == named.namespace);
+        if let Some(stored) = state.release(found).filter(is_whole) {
+            let undone = Release { remark: None, ..stored.with_state(ReleaseState::Undone, at) };
+            change.commands.push(Command::PutRelease(undone));
+        }
+        Ok(change)
+    }
+
+    /// Returns the change that takes back a release in those of the services that still belong to it.
+    pub(super) fn return_change<'a>(
+        &self,
+        at: Timestamp,
+        services: impl Iterator<Item = &'a Arc<Service>>,
+        number: u64,
+        Consent { deletes, downgrades }: Consent,
+    ) -> Result<Change, RequestError> {
+        let state = self.proposed_state();
+        let stored = state.release(number);
+        let first = stored.and_then(|release| release.absorbed.first().copied()).unwrap_or(number);
         let (mut deletions, mut sets, mut returns, mut downgraded) =
             (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
-        for service in
-            state.services().filter(|it| it.key.namespace == named.namespace && it.deleting_since.is_none())
-        {
-            let Some(release) = service.last_release.as_ref().filter(|it| it.number == number) else {
+        for service in services.filter(|it| it.deleting_since.is_none()) {
+            let absorbs = |last| {
+                stored.is_some_and(|it| it.absorbed.contains(&last) && it.service(&service.key).is_some())
+            };
+            let Some(release) =
+                service.last_release.as_ref().filter(|it| it.number == number || absorbs(it.number))
+            else {
                 continue;
             };
             let key = service.key.clone();
@@ -55,7 +88,7 @@ impl<C: Codec> Manager<C> {
             {
                 return Err(RequestError::VolumeInUse(format!(
                     "{key} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it \
-                     is ready, or `wharf rollout undo {named} --release={number} --downgrade` ends it"
+                     is ready, or `wharf rollout undo {key} --release={number} --downgrade` ends it"
                 )));
             }
             let Some(from) = release.from else {
@@ -66,7 +99,7 @@ impl<C: Codec> Manager<C> {
                 RequestError::Rejected(vec![Rejected::NoRevision { service: key.clone(), revision: from }])
             };
             let earlier = state.revision(&key, from).ok_or_else(missing)?;
-            sets.extend(earlier_values(state, service, release, earlier, at));
+            sets.extend(earlier_values(state, service, (first, release), earlier, at));
             if from == service.revision || !service.was_script(earlier) && service.spent_slots().is_empty() {
                 self.check_undo(key.clone(), from)?;
                 downgraded.extend(
@@ -75,13 +108,13 @@ impl<C: Codec> Manager<C> {
                 returns.push((key, self.return_commands(at, service, release, earlier)));
             }
         }
-        if !is_named && !deletions.is_empty() {
+        if !deletes && !deletions.is_empty() {
             let created = first_few(deletions.iter().map(|(key, _)| key), 5);
             return Err(RequestError::Invalid(format!(
                 "taking back this release deletes what it has created: {created}; confirm that with --release={number}"
             )));
         }
-        if !downgraded.is_empty() {
+        if let Some(named) = downgraded.first() {
             return Err(RequestError::VolumeInUse(format!(
                 "the older image of {} would start on data that the newer one may have changed, so nothing was taken back; \
                  if it can read that data, run `wharf rollout undo {named} --release={number} --downgrade`",
@@ -101,7 +134,7 @@ impl<C: Codec> Manager<C> {
         &self,
         at: Timestamp,
         service: &Service,
-        release: &Release,
+        release: &LastRelease,
         earlier: &Revision,
     ) -> Vec<Command> {
         let undo = Command::Undo {
@@ -127,10 +160,11 @@ impl<C: Codec> Manager<C> {
 }
 
 /// Returns the changes of the configs and secrets that still have the values which the release gave to a service.
+/// `first` is the index of its first entry in the log, or of that of a release which it has absorbed.
 fn earlier_values(
     state: &State,
     service: &Service,
-    release: &Release,
+    (first, release): (u64, &LastRelease),
     earlier: &Revision,
     at: Timestamp,
 ) -> Vec<ObjectChange> {
@@ -139,7 +173,7 @@ fn earlier_values(
         let ValueSet { key, labels, annotations, content: current, version, .. } =
             ValueSet::clone(state.value_sets().get(&old.set(&service.key.namespace))?);
         let content = old.content.filter(|old| {
-            version.0 >= release.number
+            version.0 >= first
                 && *old != current
                 && released.template.value_refs().any(|new| new.content == Some(current))
         })?;

@@ -1,0 +1,182 @@
+//! Decides whether an apply begins a release or joins a running one, and writes its record.
+
+use std::sync::Arc;
+
+use model::{
+    FeatureLevel, ObjectKey, Release, ReleaseChange, ReleaseOptions, ReleaseState, ReleasedService,
+    ReplacedValues, Service, Timestamp,
+};
+use store::{Outcome, State};
+
+use crate::{Applied, AppliedService, Codec, Manager, Reply, RequestError, requests::Change};
+
+pub(crate) enum Beginning {
+    /// The record precedes the commands of the apply.
+    New(Release),
+    /// The same release is running. The commands are dropped, because they would retry its failed rollouts.
+    Joined,
+    /// The apply changes neither a service nor the commit.
+    Nothing,
+}
+
+impl<C: Codec> Manager<C> {
+    /// Returns the number for the apply that is being handled: the index of its first entry in the log.
+    pub(crate) fn next_release(&self) -> Option<u64> {
+        (self.proposed_state().level() >= FeatureLevel::RELEASES).then(|| self.next_index())
+    }
+
+    /// Refuses an apply whose client has compared its commit with one that is no longer the newest.
+    pub(crate) fn check_newest(&self, change: &Change, known: u64) -> Result<(), RequestError> {
+        let services = || change.declared.iter().filter_map(ObjectKey::as_service);
+        let mut later = self.proposed_state().releases().rev().take_while(|release| release.number > known);
+        let first = later.find(|release| {
+            release.deployed_commit().is_some() && services().any(|key| release.service(key).is_some())
+        });
+        first.map_or(Ok(()), |release| Err(RequestError::ReleaseCameFirst(release.number)))
+    }
+
+    /// Adds the release to the answer to an apply, whose commands lead to the state `after`.
+    pub(crate) fn begin_release(
+        &self,
+        now: Timestamp,
+        options: ReleaseOptions,
+        after: &State,
+        reply: &mut Reply,
+    ) -> Beginning {
+        let before = self.proposed_state();
+        let mut release = self.record(now, options, reply);
+        let last = release.services.first().and_then(|part| before.release_of(&part.key));
+        if let Some(running) = last.filter(|last| is_repeated(last, reply)) {
+            join(running, reply);
+            return Beginning::Joined;
+        }
+        let superseded = Vec::from_iter(before.superseded_by(&release).cloned());
+        let commit = release.options.commit.as_ref();
+        let is_news = release.changes().next().is_some()
+            || commit.is_some() && commit != last.and_then(|last| last.deployed_commit());
+        if !is_news || release.services.is_empty() {
+            return Beginning::Nothing;
+        }
+        superseded.iter().for_each(|old| absorb(&mut release, old));
+        let mut waits = orchestrator::awaited_migrations(after, &release.services);
+        for part in &mut release.services {
+            part.waits_for = waits.remove(&part.key).unwrap_or_default();
+        }
+        reply.release = Some(Arc::new(release.clone()));
+        Beginning::New(release)
+    }
+
+    fn record(&self, now: Timestamp, options: ReleaseOptions, reply: &Reply) -> Release {
+        let (mut services, mut value_sets, mut namespaces) = (Vec::new(), Vec::new(), Vec::new());
+        for applied in &reply.applied {
+            match applied {
+                Applied::Service(service) => services.extend(self.released(now, service)),
+                Applied::ValueSet(set) => {
+                    let both = set.previous.as_ref().zip(set.current.as_ref());
+                    if let Some(((old, _), _)) =
+                        both.filter(|((old, _), (new, _))| old.content != new.content)
+                    {
+                        value_sets.push(ReplacedValues { set: set.key.clone(), earlier: old.content });
+                    }
+                }
+                Applied::Namespace(namespace) => {
+                    if namespace.previous.is_some() && namespace.previous != namespace.current {
+                        namespaces.push(namespace.name.clone());
+                    }
+                }
+            }
+        }
+        services.sort_by(|one, other| one.key.cmp(&other.key));
+        Release {
+            number: self.next_index(),
+            services,
+            value_sets,
+            namespaces,
+            absorbed: Default::default(),
+            author: self.author(),
+            options,
+            started_at: now,
+            state: ReleaseState::Running,
+            since: now,
+            remark: None,
+        }
+    }
+
+    fn released(&self, now: Timestamp, applied: &AppliedService) -> Option<ReleasedService> {
+        let service = applied.current.as_ref()?;
+        let change = match applied.outcome {
+            Outcome::Created { .. } => ReleaseChange::Created,
+            Outcome::Changed { .. } => ReleaseChange::Changed,
+            Outcome::Unchanged { .. } if self.is_down(service, now) => ReleaseChange::AlreadyDown,
+            Outcome::Unchanged { .. } | Outcome::Deleted | Outcome::Done => ReleaseChange::Unchanged,
+        };
+        let images = service.spec.template.images().filter(|_| applied.previous != applied.current);
+        Some(ReleasedService {
+            key: service.key.clone(),
+            change,
+            generation: service.generation,
+            revision: service.revision,
+            images: images
+                .filter_map(|image| Some((image.reference.clone(), image.digest.clone()?)))
+                .collect(),
+            waits_for: Vec::new(),
+            failure: None,
+        })
+    }
+}
+
+/// Whether an apply declares what a release has declared that is still running. Without `--atomic`, users can retry one
+/// of its rollouts in that way.
+fn is_repeated(release: &Release, reply: &Reply) -> bool {
+    let is_same = |old: &Service, new: &Service| match release.options.atomic {
+        Some(_) => (&old.spec, &old.labels) == (&new.spec, &new.labels),
+        None => old == new,
+    };
+    let is_repeated = |applied: &Applied| match applied {
+        Applied::Service(AppliedService { service, previous: Some(old), current: Some(new), .. }) => {
+            is_same(old, new)
+                && release.service(service).is_some_and(|part| part.generation == old.generation)
+        }
+        Applied::Service(_) => false,
+        Applied::ValueSet(set) => set.previous == set.current,
+        Applied::Namespace(namespace) => namespace.previous == namespace.current,
+    };
+    let is_declared = |part: &ReleasedService| reply.services().any(|applied| applied.service == part.key);
+    matches!(release.state, ReleaseState::Running | ReleaseState::Failing)
+        && reply.applied.iter().all(is_repeated)
+        && release.changes().any(is_declared)
+}
+
+/// Makes an answer describe the rollouts of a running release.
+fn join(release: &Arc<Release>, reply: &mut Reply) {
+    for applied in &mut reply.applied {
+        if let Applied::Service(applied) = applied
+            && let Some(part) = release.service(&applied.service)
+        {
+            applied.outcome = Outcome::Unchanged { revision: part.revision };
+            applied.generation = part.generation;
+            applied.current.clone_from(&applied.previous);
+        }
+    }
+    reply.release = Some(release.clone());
+}
+
+/// Makes the changes of an unfinished release those of its successor, if both are atomic. Otherwise a failure of the
+/// successor would return to revisions that nothing has tested.
+fn absorb(new: &mut Release, old: &Release) {
+    if new.options.atomic.is_none() || old.options.atomic.is_none() {
+        return;
+    }
+    new.absorbed.extend(old.absorbed.iter().chain([&old.number]));
+    for part in &mut new.services {
+        let Some(earlier) = old.service(&part.key).filter(|earlier| earlier.is_changed()) else { continue };
+        if !part.is_changed() {
+            part.images.clone_from(&earlier.images);
+        }
+        part.change = earlier.change;
+    }
+    for values in &mut new.value_sets {
+        let earlier = old.value_sets.iter().find(|earlier| earlier.set == values.set);
+        values.earlier = earlier.unwrap_or(values).earlier;
+    }
+}

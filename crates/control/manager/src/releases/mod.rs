@@ -1,0 +1,12 @@
+//! Releases: [`begin`] stores one before its changes, [`verdict`] judges its services, and [`finish`] brings it to its
+//! end, with [`undo`] if an atomic one fails.
+//!
+//! Each step follows from the state and the reports of nodes, so neither a new leader nor an ended client changes the
+//! result. Only the duration of a doubt is in the leader's memory, and begins again with the next one.
+
+mod begin;
+mod finish;
+mod undo;
+mod verdict;
+
+pub(crate) use self::{begin::Beginning, finish::Doubts};

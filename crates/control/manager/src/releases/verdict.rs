@@ -1,0 +1,159 @@
+//! Judges one service of a release.
+//!
+//! A release answers for its own changes: their rollouts have to complete, and the routes that it adds or changes have to
+//! work. Beyond that a service only has to serve, so a cluster with a lost host still accepts a release.
+
+use certificates::status::{self, Phase};
+use model::{
+    FailureKind, Millis, Mode, OnFailure, ReleaseFailure, ReleasedService, RolloutPhase, Route, Service,
+    ServiceKey, Timestamp, WaitingOn,
+};
+
+use crate::{Codec, Manager};
+
+/// The time in which other replicas may free resources, a program may open its port, or a rollout may end by itself.
+const PATIENCE: Millis = Millis::from_secs(10);
+/// The same while nodes are unreachable. Agents need some seconds to find a new leader.
+const PATIENCE_WITH_NODES: Millis = Millis::from_secs(30);
+
+pub(super) enum Verdict {
+    Open,
+    /// The rollout waits for another service.
+    Follows(ServiceKey),
+    /// A failure that counts if it lasts for this time.
+    Doubtful(ReleaseFailure, Millis),
+    Failed(ReleaseFailure),
+    Done,
+    AwaitsPromotion,
+    Superseded,
+}
+
+pub(super) fn failure(kind: FailureKind, reason: impl Into<String>) -> ReleaseFailure {
+    ReleaseFailure { kind, reason: reason.into() }
+}
+
+impl<C: Codec> Manager<C> {
+    pub(super) fn verdict(&self, part: &ReleasedService, now: Timestamp) -> Verdict {
+        let replaced = if part.is_changed() { Verdict::Superseded } else { Verdict::Done };
+        // A leader has failed between the entries of the release. Its client repeats the request, if it still runs.
+        let unapplied = failure(FailureKind::Paused, "was not stored, or has been deleted");
+        let service = match self.proposed_state().service(&part.key) {
+            Some(service) if service.generation >= part.generation => service,
+            Some(_) | None if part.is_changed() => return Verdict::Doubtful(unapplied, PATIENCE_WITH_NODES),
+            Some(_) | None => return replaced,
+        };
+        if service.deleting_since.is_some() || service.rollout.to != part.revision {
+            return replaced;
+        }
+        match self.rollout_verdict(service, now) {
+            Verdict::Done if part.is_changed() => self.change_verdict(service),
+            verdict => verdict,
+        }
+    }
+
+    /// Judges the last rollout of a service, whatever has begun it.
+    pub(super) fn rollout_verdict(&self, service: &Service, now: Timestamp) -> Verdict {
+        let to = service.rollout.to;
+        match &service.rollout.phase {
+            _ if service.spec.is_job() && service.spec.rollout_cause().is_none() => Verdict::Done,
+            RolloutPhase::Progressing if service.awaits_promotion() => Verdict::AwaitsPromotion,
+            RolloutPhase::Progressing if store::has_switched(service) => Verdict::Done,
+            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
+                self.obstacle(service, now).unwrap_or(Verdict::Open)
+            }
+            RolloutPhase::Completed { .. } if self.is_down(service, now) => {
+                let down = failure(FailureKind::Late, "has no replica that serves");
+                self.obstacle(service, now)
+                    .unwrap_or(Verdict::Doubtful(down, service.spec.update.healthy_deadline))
+            }
+            RolloutPhase::Completed { .. } => Verdict::Done,
+            RolloutPhase::RolledBack { back_to, reason, .. } => {
+                let reason = format!("revision {to} failed: {reason}; rolled back to revision {back_to}");
+                Verdict::Failed(failure(FailureKind::RolledBack, reason))
+            }
+            RolloutPhase::Paused { reason, .. } => {
+                Verdict::Failed(failure(FailureKind::Paused, format!("revision {to} failed: {reason}")))
+            }
+        }
+    }
+
+    /// Whether a service whose rollout has completed has no available replica, or has members and no primary.
+    pub(super) fn is_down(&self, service: &Service, now: Timestamp) -> bool {
+        if service.spec.is_job() || !matches!(service.rollout.phase, RolloutPhase::Completed { .. }) {
+            return false;
+        }
+        let state = self.proposed_state();
+        let counts = orchestrator::counts(state, &self.observed, &service.key, now);
+        let mut seen =
+            state.replicas_of(&service.key).filter_map(|replica| self.observed.replica(replica.id));
+        let lacks_primary =
+            service.spec.template.main.health.primary.is_some() && !seen.any(|seen| seen.is_primary);
+        counts.finished < counts.wanted && (counts.available == 0 || lacks_primary)
+    }
+
+    /// Judges the waits that a rollout would continue for long, or without end.
+    fn obstacle(&self, service: &Service, now: Timestamp) -> Option<Verdict> {
+        let update = &service.spec.update;
+        let awaits_upgrade = update.await_upgrades
+            && update.on_failure != OnFailure::Continue
+            && service.rollout.phase == RolloutPhase::Progressing;
+        // The slots of a run can wait for the room that its other slots use.
+        let advances = service.spec.is_job()
+            && self.proposed_state().replicas_of(&service.key).any(|attempt| attempt.node.is_some());
+        self.leader.waiting_on.get(&service.key)?.iter().find_map(|waiting| match waiting {
+            WaitingOn::Dependency { service: name } => {
+                Some(Verdict::Follows(ServiceKey { name: name.clone(), ..service.key.clone() }))
+            }
+            WaitingOn::Placement { reason, .. } if !advances => Some(Verdict::Doubtful(
+                failure(FailureKind::Unplaceable, format!("cannot be scheduled: {reason}")),
+                if reason.not_ready > 0 { PATIENCE_WITH_NODES } else { PATIENCE },
+            )),
+            WaitingOn::Readiness { deadline, .. } if awaits_upgrade && *deadline <= now => {
+                Some(Verdict::Doubtful(failure(FailureKind::Late, format!("is late: {waiting}")), PATIENCE))
+            }
+            _ => None,
+        })
+    }
+
+    /// Judges the faults that do not keep a rollout from completing.
+    fn change_verdict(&self, service: &Service) -> Verdict {
+        let state = self.proposed_state();
+        let replicas = || state.replicas_of(&service.key).filter(|replica| replica.fills_slot());
+        if let Some(hook) = replicas().find_map(|it| self.observed.replica(it.id)?.hooks.failure.as_ref()) {
+            let reason = format!("runs revision {}, but in {hook}", service.revision);
+            return Verdict::Failed(failure(FailureKind::Paused, reason));
+        }
+        if service.spec.mode == Mode::Global && service.halt().is_none() && replicas().next().is_none() {
+            return Verdict::Doubtful(failure(FailureKind::Unplaceable, "has no eligible node"), PATIENCE);
+        }
+        let broken = |route: &Route, why: String| {
+            Verdict::Doubtful(
+                failure(FailureKind::Route, format!("does not serve {}: {why}", route.name())),
+                PATIENCE,
+            )
+        };
+        for route in &service.spec.routes {
+            let closed =
+                replicas().map(|it| self.observed.closed_port(state, it, std::slice::from_ref(route)));
+            if let Some(port) = closed.min().flatten() {
+                return broken(route, format!("no replica accepts connections at port {port}"));
+            }
+            let certificate = status::of_route(state, &service.key.namespace, route, self.clock.wall());
+            match certificate.filter(|_| is_new(service, route)).map(|it| (it.phase, it.reason)) {
+                Some((Phase::Failed | Phase::Expired, why)) => {
+                    return broken(route, format!("it has no certificate: {}", why.unwrap_or_default()));
+                }
+                Some((Phase::Pending, _)) => return Verdict::Open,
+                Some((Phase::Valid, _)) | None => {}
+            }
+        }
+        Verdict::Done
+    }
+}
+
+/// Whether the last release of a service has added or changed a route.
+fn is_new(service: &Service, route: &Route) -> bool {
+    service.last_release.as_ref().is_some_and(|last| {
+        last.from.is_none() || last.replaced.as_ref().is_some_and(|old| !old.spec.routes.contains(route))
+    })
+}

@@ -1,0 +1,62 @@
+//! Conversions of releases.
+
+use model::{
+    Atomic, Commit, ContentId, Generation, Millis, Release, ReleaseFailure, ReleaseOptions, ReleasedService,
+    ReplacedValues, RevisionNumber, Timestamp,
+};
+
+use crate::{table, v1};
+
+table::enums! {
+    ReleaseState {
+        Running, Failing, TakingBack, Succeeded, AwaitsPromotion, Superseded, Failed, TakenBack, Stuck, Undone
+    }
+    ReleaseChange { Created, Changed, Unchanged, AlreadyDown }
+    FailureKind { RolledBack, Paused, Late, Unplaceable, Route }
+}
+
+table::conversions! {
+    Release as v1::StoredRelease {
+        number: same,
+        services: list,
+        value_sets: list,
+        namespaces: each(parsed),
+        absorbed: each(same),
+        author: optional,
+        options: required,
+        started_at as started_at_unix_ms: newtype(Timestamp),
+        state: value(v1::ReleaseState),
+        since as since_unix_ms: newtype(Timestamp),
+        remark: same,
+    }
+    ReleaseOptions as v1::ReleaseOptions {
+        commit: optional,
+        atomic: optional,
+    }
+    Commit as v1::release_options::Commit {
+        id: same,
+        at as at_unix_ms: newtype(Timestamp),
+    }
+    Atomic as v1::release_options::Atomic {
+        timeout as timeout_ms: newtype(Millis),
+        pruned_services: list,
+        pruned_sets: list,
+    }
+    ReleasedService as v1::ReleasedService {
+        key: required,
+        change: value(v1::ReleaseChange),
+        generation: newtype(Generation),
+        revision: newtype(RevisionNumber),
+        images: map(same, parsed),
+        waits_for: each(parsed),
+        failure: optional,
+    }
+    ReleaseFailure as v1::ReleaseFailure {
+        kind: value(v1::FailureKind),
+        reason: same,
+    }
+    ReplacedValues as v1::ReplacedValues {
+        set: required,
+        earlier: newtype(ContentId),
+    }
+}

@@ -1,0 +1,153 @@
+//! Submits a planned release, watches it, and prunes. Start at [`execute`].
+
+use std::{collections::BTreeSet, time::Instant};
+
+use client::{
+    Client,
+    deploy::{Deployment, Plan},
+    wait::releases::Released,
+};
+use model::{Atomic, ObjectKey, ReleaseOptions, ServiceKey};
+use proto::v1::Reason;
+
+use super::{Ownership, commits::Head, print_warnings};
+use crate::{
+    args::Waiting,
+    exit::{Code, Failure},
+    output::{
+        plan::{self, Detail},
+        report, say,
+    },
+    verbs::deploy::{previews, release},
+    wait::{self, Scope, WaitTarget},
+};
+
+/// How often the commit is compared, if another release comes first each time.
+const MAX_ATTEMPTS: u32 = 10;
+
+/// Prints the plan and applies it, without pruning. Returns the completed changes.
+pub(super) async fn show_and_apply(
+    client: &mut Client,
+    deployment: &mut Deployment,
+    head: Option<&Head>,
+) -> Result<Plan, Failure> {
+    let text = plan::describe(deployment, Detail::Summary);
+    if !text.is_empty() {
+        say(text.trim_end());
+    }
+    print_warnings(deployment)?;
+    let mut attempt = 1;
+    let done = loop {
+        if let Some(head) = head {
+            deployment.newest_known_release = head.check(client).await?;
+        }
+        let may_repeat = deployment.newest_known_release.is_some() && attempt < MAX_ATTEMPTS;
+        match deployment.apply(client).await {
+            Err(error) if may_repeat && error.reason == Some(Reason::Conflict) => attempt += 1,
+            result => break result?,
+        }
+    };
+    done.namespaces.iter().map(plan::namespace_done).for_each(say);
+    for (set, result) in &done.value_sets {
+        say(format_args!("{} {}", set.key, plan::coloured(result.outcome())));
+    }
+    done.services.iter().map(plan::done).for_each(say);
+    let namespaces = done.declarations().iter().map(|object| object.key().namespace().clone()).collect();
+    previews::note_expiry(client, namespaces).await;
+    Ok(done)
+}
+
+/// Applies the manifests and then prunes. With `--wait`, it prunes only after all rollouts have succeeded.
+pub(super) async fn execute(
+    client: &mut Client,
+    mut deployment: Deployment,
+    (ownership, head): (&Ownership, Option<&Head>),
+    waiting: &Waiting,
+    only_started: &BTreeSet<ServiceKey>,
+) -> Result<Code, Failure> {
+    let atomic = ownership.is_atomic.then(|| deployment.atomic(waiting.timeout.into()));
+    deployment.release = Some(ReleaseOptions { commit: head.map(|head| head.commit.clone()), atomic });
+    let done = show_and_apply(client, &mut deployment, head).await?;
+    let began = Instant::now();
+    let result = match waiting.wait {
+        true => watch(client, &done, ownership, waiting, only_started).await,
+        false => Ok((Code::Done, Vec::new())),
+    };
+    if deployment.deletions().next().is_none() {
+        return result.map(|(code, _)| code);
+    }
+    let deleted = match result {
+        Ok((Code::Done, by_leader)) if by_leader.is_empty() => {
+            let help = "the manifests were applied; repeat the command to delete the listed objects";
+            let pruned = deployment.prune(client).await.map_err(|error| error.help(help))?;
+            pruned.describe_kept(&deployment.known).lines().for_each(say);
+            Vec::from_iter(pruned.deleted)
+        }
+        Ok((Code::Done, by_leader)) => by_leader,
+        other => {
+            report(match &other {
+                Ok((Code::AwaitsPromotion, _)) => {
+                    "nothing was pruned; repeat the command after the promotion\n"
+                }
+                // The leader may still prune, or has done so.
+                Ok(_) | Err(_) if ownership.is_atomic => "",
+                Ok(_) | Err(_) => "nothing was pruned, because the apply has not succeeded\n",
+            });
+            return other.map(|(code, _)| code);
+        }
+    };
+    let mut targets = Vec::new();
+    for key in &deleted {
+        let state = if key.as_service().is_some() { "is being deleted" } else { "deleted" };
+        say(format_args!("{} {state}", deployment.known.name(key)));
+        targets.extend(key.as_service().map(|service| WaitTarget::Gone { service: service.clone() }));
+    }
+    let timeout = waiting.timeout.saturating_sub(began.elapsed());
+    wait::if_requested(client, targets, &Waiting { timeout, ..*waiting }).await
+}
+
+/// Waits for the result of an apply. Returns it with the objects that the leader has pruned.
+async fn watch(
+    client: &mut Client,
+    done: &Plan,
+    ownership: &Ownership,
+    waiting: &Waiting,
+    only_started: &BTreeSet<ServiceKey>,
+) -> Result<(Code, Vec<ObjectKey>), Failure> {
+    let targets = done.targets().into_iter().map(|target| match target {
+        WaitTarget::Runs { service, generation, revision } if only_started.contains(&service) => {
+            WaitTarget::Starts { service, generation, revision }
+        }
+        target => target,
+    });
+    let atomic = done.release.as_ref().filter(|release| release.options.atomic.is_some());
+    let all = BTreeSet::from_iter(done.services.iter().map(|service| service.key.clone()));
+    let released =
+        Released { atomic: atomic.map(|release| release.number), unchanged: &all - &done.changed_services() };
+    if let Some(release) = atomic {
+        say(format_args!("watching release {}, which the cluster finishes or takes back", release.number));
+    }
+    let code =
+        wait::with_advice(client, targets.collect(), waiting.timeout, Scope::Release(released)).await?;
+    match atomic {
+        Some(begun) if code != Code::Interrupted => {
+            match release::await_end(client, begun, waiting.timeout).await? {
+                (_, Some(success)) => {
+                    let pruning = success.options.atomic.iter().filter(|_| success.remark.is_none());
+                    // Only the client asks the proxies.
+                    let code = if code == Code::RouteFailed { code } else { Code::Done };
+                    Ok((code, pruning.flat_map(Atomic::pruned).collect()))
+                }
+                (code, None) => Ok((code, Vec::new())),
+            }
+        }
+        None if release::has_failed(code) && ownership.is_atomic => {
+            Ok((release::take_back(client, done, code, waiting).await?, Vec::new()))
+        }
+        None if release::has_failed(code) => {
+            release::advise(done);
+            Ok((code, Vec::new()))
+        }
+        Some(_) | None => Ok((code, Vec::new())),
+    }
+}

@@ -1,0 +1,122 @@
+//! Judges the services of a release. The leader decides the result of an atomic one, and the client only reports it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use model::{FailureKind, Release, ReleaseState, RolloutPhase, ServiceKey, WaitingOn};
+
+use super::{Doubt, Outcome, Step, Verdict, rollouts};
+use crate::status::{ClusterStatus, ServiceView};
+
+/// How long to wait for the other replicas of a service that serves, if they are starting.
+const STARTING_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a wait knows about its release. The default is for a change that is no release.
+#[derive(Clone, Debug, Default)]
+pub struct Released {
+    /// The number of a stored atomic release.
+    pub atomic: Option<u64>,
+    /// The services that only have to serve.
+    pub unchanged: BTreeSet<ServiceKey>,
+}
+
+impl Released {
+    /// Returns the atomic release if it has failed or was replaced.
+    pub fn abandoned<'a>(&self, answer: &'a ClusterStatus) -> Option<&'a Release> {
+        use ReleaseState::{AwaitsPromotion, Running, Succeeded};
+        answer.release(self.atomic?).filter(|it| !matches!(it.state, Running | Succeeded | AwaitsPromotion))
+    }
+
+    /// Corrects the verdict about the rollout of one service.
+    pub fn judge(&self, key: &ServiceKey, verdict: Verdict, answer: &ClusterStatus) -> Verdict {
+        if let Some(release) = self.abandoned(answer) {
+            let failure = release.service(key).and_then(|part| part.failure.as_ref());
+            return match (verdict, failure) {
+                // Its own text has more advice.
+                (Verdict::Ended(own, text), Some(failure)) if own == failure.kind.into() => {
+                    Verdict::Ended(own, text)
+                }
+                (_, Some(failure)) => Verdict::Ended(failure.kind.into(), failure.reason.clone()),
+                (done @ Verdict::Ended(Outcome::Done, _), None) => done,
+                (_, None) => Verdict::Ended(Outcome::Superseded, "is no longer awaited".to_owned()),
+            };
+        }
+        match (verdict, self.degraded(key, answer)) {
+            (Verdict::Open(step, _), Some(found)) => {
+                let is_starting = |waiting: &WaitingOn| {
+                    matches!(
+                        waiting,
+                        WaitingOn::Preparation { .. }
+                            | WaitingOn::Readiness { .. }
+                            | WaitingOn::MinReady { .. }
+                    )
+                };
+                let starts = found.waiting_on.iter().any(|waiting| is_starting(&waiting.on));
+                let patience = if starts { STARTING_TIMEOUT } else { Duration::ZERO };
+                let text = format!("serves revision {}", found.service.revision);
+                Verdict::Open(step, Some(Doubt { patience, outcome: Outcome::Done, text }))
+            }
+            (verdict, _) => verdict,
+        }
+    }
+
+    /// Returns a service that lacks replicas, and still serves as much as the release needs.
+    fn degraded<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ServiceView> {
+        let found = answer.service(key).filter(|_| self.atomic.is_some() || self.unchanged.contains(key))?;
+        let mut seen =
+            found.replicas.iter().filter(|view| !view.is_node_down).flat_map(|view| &view.observed);
+        let has_primary =
+            found.service.spec.template.main.health.primary.is_none() || seen.any(|it| it.is_primary);
+        let is_completed = matches!(found.service.rollout.phase, RolloutPhase::Completed { .. });
+        (is_completed && found.available > 0 && has_primary && rollouts::lacks_replicas(found))
+            .then_some(found)
+    }
+
+    /// Returns a warning for each service that has lost redundancy.
+    pub fn warnings(&self, answer: &ClusterStatus) -> Vec<String> {
+        let warning = |found: &ServiceView| {
+            let headline =
+                format!("{} has {} of {} replicas", found.service.key, found.available, found.wanted);
+            Step { headline, ..rollouts::current_step(found) }.text()
+        };
+        answer
+            .services
+            .iter()
+            .filter_map(|found| self.degraded(&found.service.key, answer))
+            .map(warning)
+            .collect()
+    }
+}
+
+/// Returns the verdict about an atomic release as a whole. It is `None` after the deletion of its namespace.
+pub fn evaluate(release: Option<&Release>) -> Verdict {
+    let Some(release) = release else { return Verdict::Ended(Outcome::Superseded, "was deleted".to_owned()) };
+    let open = |headline: &str| Verdict::Open(Step { headline: headline.to_owned(), detail: None }, None);
+    let (outcome, text) = match release.state {
+        ReleaseState::Running => return open("running"),
+        ReleaseState::Failing | ReleaseState::TakingBack => return open("taking back its changes"),
+        ReleaseState::Succeeded => (Outcome::Done, "has succeeded"),
+        ReleaseState::AwaitsPromotion => (Outcome::AwaitsPromotion, "awaits promotion"),
+        ReleaseState::Superseded => (Outcome::Superseded, "was superseded by another change"),
+        ReleaseState::Undone => (Outcome::Superseded, "was undone by a user"),
+        ReleaseState::TakenBack => (Outcome::RolledBack, "has failed, and was taken back"),
+        ReleaseState::Stuck => (Outcome::FailedAndPaused, "has failed, and needs you"),
+        ReleaseState::Failed => {
+            let kinds = release.services.iter().filter_map(|part| Some(part.failure.as_ref()?.kind));
+            (kinds.max().map_or(Outcome::FailedAndPaused, Into::into), "has failed; nothing was taken back")
+        }
+    };
+    let reason = release.reason();
+    Verdict::Ended(outcome, if reason.is_empty() { text.to_owned() } else { format!("{text}: {reason}") })
+}
+
+impl From<FailureKind> for Outcome {
+    fn from(kind: FailureKind) -> Outcome {
+        match kind {
+            FailureKind::Route => Outcome::RouteFailed,
+            FailureKind::RolledBack => Outcome::RolledBack,
+            FailureKind::Paused => Outcome::FailedAndPaused,
+            FailureKind::Late => Outcome::DeadlinePassed,
+            FailureKind::Unplaceable => Outcome::Unplaceable,
+        }
+    }
+}

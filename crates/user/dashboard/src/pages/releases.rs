@@ -1,0 +1,47 @@
+//! The releases of all projects, newest first.
+
+use client::{
+    Error,
+    query::{self, StatusQuery},
+};
+use maud::{Markup, html};
+use model::{Name, Release, Timestamp};
+
+use crate::{layout::Section, page::Page, visit::Visit, widgets};
+
+pub async fn show(visit: Visit) -> Result<Page, Error> {
+    let selection = visit.namespace()?.as_ref().map_or_else(StatusQuery::all, StatusQuery::namespace);
+    let answer = query::status(&mut visit.client(), selection.only_releases()).await?;
+    let is_found = |release: &&Release| {
+        let services = Vec::from_iter(release.changes().map(|part| part.key.to_string())).join(" ");
+        visit.finds(&[&services, release.state.as_str(), commit(release).unwrap_or_default()])
+    };
+    let selected = Vec::from_iter(answer.releases.iter().rev().filter(is_found));
+    let (shown, pager) = widgets::pager(&visit, &selected);
+    let namespaces = answer.releases.iter().flat_map(Release::named_namespaces).map(Name::as_str);
+    let rows = shown.iter().map(|release| row(release, answer.now));
+    let body = html! {
+        (widgets::heading("Releases", widgets::filter(&visit, namespaces)))
+        div.card {
+            @if shown.is_empty() {
+                (widgets::nothing(&visit, "releases", "Each `wharf up` or `wharf apply` with changes appears here."))
+            } @else { (widgets::table(["Release", "Result", "Commit", "Changes", "By", "Began"], rows)) (pager) }
+        }
+    };
+    Ok(Page::new(Section::Releases, "Releases", body))
+}
+
+fn commit(release: &Release) -> Option<&str> {
+    Some(&release.options.commit.as_ref()?.id)
+}
+
+fn row(release: &Release, now: Timestamp) -> [Markup; 6] {
+    [
+        html! { strong { (release.number) } },
+        html! { (widgets::state(release.state.as_str())) (widgets::message(&release.reason())) },
+        widgets::or_dash(commit(release).map(|id| html! { code { (id) } })),
+        widgets::service_links(release.changes().map(|part| part.key.clone())),
+        widgets::or_dash(release.author.as_ref().map(|author| widgets::text(&author.name))),
+        widgets::age(release.started_at, now),
+    ]
+}

@@ -1,0 +1,5 @@
+//! The decisions of a deploy on the user's machine: files, deployed state and options in; steps and warnings out.
+//!
+//! This crate does no I/O. The command line collects the facts, and a dry run uses the same decisions as a deploy.
+
+pub mod commits;
