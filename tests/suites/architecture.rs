@@ -370,6 +370,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "control/queries/read.rs",
     "control/deploys/value_sets.rs",
     "control/data/volumes.rs",
+    "images/push.rs",
     "monitoring/cluster.rs",
     "leader/notifications/sender.rs",
     "leader/backups/mod.rs",

@@ -12,6 +12,7 @@ services:
     deploy:
       placement: {max_replicas_per_node: 1}
     x-wharf:
+      builds: reuse
       replicas: 3
       # A member can lack the newest objects, so each one has its own backups.
       replication: partial

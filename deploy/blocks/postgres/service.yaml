@@ -16,6 +16,7 @@ services:
     deploy:
       placement: {max_replicas_per_node: 1}
     x-wharf:
+      builds: reuse
       replicas: 3
       replication: full
       # member.py keeps the role in this file, or the reason why the member does not work.

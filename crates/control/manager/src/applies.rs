@@ -62,6 +62,7 @@ impl<C: Codec> Manager<C> {
         (sets, images): (&DeclaredSets, &mut ImageResolver<'_>),
         Obstacles { invalid_uses, unresolved, unknown }: &mut Obstacles,
     ) -> Result<Apply, RequestError> {
+        let built = images.built(&declaration)?;
         let ServiceDeclaration {
             key: service,
             labels,
@@ -76,6 +77,7 @@ impl<C: Codec> Manager<C> {
             replaces,
             stays_stopped,
             client_level: _,
+            built: _,
         } = declaration;
         let state = self.proposed_state();
         let existing = state.service(&service);
@@ -91,7 +93,7 @@ impl<C: Codec> Manager<C> {
         invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, scope));
         let amendment = amended.and(amendment.as_ref());
         let kept = runs.map(|runs| running::kept_images(runs, spec.image_policy, amendment));
-        let kept = kept.unwrap_or_default();
+        let kept = Vec::from_iter(kept.into_iter().flatten().chain(&built));
         unresolved.extend(images.resolve(
             &service,
             &mut spec.template,

@@ -15,6 +15,7 @@
 //! Nodes have many images and a request many services. So names are normalized when a node reports them, and each name
 //! of a request is resolved once.
 
+mod built;
 pub(crate) mod platforms;
 
 use std::collections::{BTreeMap, BTreeSet};

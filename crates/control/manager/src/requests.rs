@@ -34,6 +34,8 @@ pub(crate) struct Change {
     pub(crate) surveys: BTreeMap<String, FolderSurvey>,
     /// A namespace whose use can grow, besides those of the objects.
     pub(crate) grows: Option<Name>,
+    /// The moves of tags, which precede `commands`.
+    pub(crate) tags: Vec<Command>,
     pub(crate) moves: Vec<ReplicaMove>,
     pub(crate) is_dry_run: bool,
     pub(crate) release: Option<model::ReleaseOptions>,
@@ -123,6 +125,7 @@ impl<C: Codec> Manager<C> {
             &change.commands,
             self.clock.wall(),
         ));
+        commands.append(&mut change.tags);
         let first = commands.len();
         commands.append(&mut change.commands);
         let of_release = change.release.clone().map(|options| (options, commands.clone()));
@@ -166,9 +169,10 @@ impl<C: Codec> Manager<C> {
             Request::Apply { declarations, dry_run } => {
                 let declared = declarations.iter().map(Declaration::key).collect();
                 let services = declarations.iter().filter_map(Declaration::as_service);
+                let tags = self.tag_built(services.clone())?;
                 let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
                 let objects = self.apply_changes(at, declarations)?;
-                Change { declared, surveys, is_dry_run: dry_run, ..Change::of_objects(objects) }
+                Change { declared, surveys, tags, is_dry_run: dry_run, ..Change::of_objects(objects) }
             }
             Request::Release { declarations, options, newest_known } => {
                 let change = self.change(at, Request::Apply { declarations, dry_run: false })?;
@@ -214,6 +218,7 @@ impl<C: Codec> Manager<C> {
             Request::PushImage(mut change) => {
                 if let PushChange::Put(image) = &mut change {
                     image.pushed_at = at;
+                    image.inputs.take_if(|_| self.proposed_state().level() < FeatureLevel::STORED_RELEASES);
                     if self.proposed_state().level() < FeatureLevel::STORED_SIZES {
                         image.layers.clear();
                     }

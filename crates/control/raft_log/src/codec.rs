@@ -123,6 +123,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::Certificate(certificate) => Record::Certificate(certificate.into()),
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
         Stored::KeptZone(zone) => Record::KeptZone(zone.into()),
+        Stored::ReplacedImage(image) => Record::ReplacedImage(image.into()),
         Stored::Release(release) => Record::Release(release.into()),
         Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
         Stored::BackupDestination(destination) => Record::BackupDestination(destination.into()),
@@ -182,6 +183,9 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         Record::OidcRule(rule) => objects.oidc_rules.push(rule.try_into().within("oidc_rule")?),
         Record::OidcIssuer(one) => objects.oidc_issuers.push(one.try_into().within("oidc_issuer")?),
         Record::Receiver(one) => objects.receivers.push(one.try_into().within("receiver")?),
+        Record::ReplacedImage(image) => {
+            objects.replaced_images.push(image.try_into().within("replaced_image")?)
+        }
         Record::Release(release) => objects.releases.push(release.try_into().within("release")?),
         Record::Outbox(outbox) => objects.outboxes.push(outbox.try_into().within("outbox")?),
         Record::BackupDestination(one) => {

@@ -163,6 +163,8 @@ pub struct ServiceDeclaration {
     /// Digests from registries, by image name, for images that the cluster does not have. Only servers add them.
     pub registry: BTreeMap<String, Digest>,
     pub facts: NodeFacts,
+    /// The digests of built images, by their names. Another job can move a tag between a push and its apply.
+    pub built: BTreeMap<String, Digest>,
     /// The version that the service must have, for compare-and-set.
     pub expects: Option<Version>,
     /// A revision that is replaced even if the template is unchanged. Naming it makes the request idempotent.
@@ -189,6 +191,7 @@ impl ServiceDeclaration {
             registry,
             expects,
             facts: NodeFacts::default(),
+            built: BTreeMap::new(),
             client_level,
             commit: None,
             replaces: None,

@@ -48,6 +48,8 @@ pub struct PushedImage {
     /// The sizes of its large layers, so that a limit counts those once that images share: [`large_layers`].
     pub layers: BTreeMap<Digest, u64>,
     pub pushed_at: Timestamp,
+    /// For an image that a deploy has built: a hash of its context, Dockerfile, arguments and platform.
+    pub inputs: Option<Digest>,
 }
 
 impl PushedImage {

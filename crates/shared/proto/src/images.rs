@@ -46,6 +46,7 @@ table::conversions! {
         ),
         size_bytes: same,
         layers: map(parsed, same),
+        inputs: optional(parsed),
         pushed_at as pushed_at_unix_ms: newtype(Timestamp),
     }
 }

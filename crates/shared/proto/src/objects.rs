@@ -57,6 +57,11 @@ impl From<&ServiceDeclaration> for v1::ServiceDeclaration {
             expects_version: service.expects.map(|version| version.0),
             keep_replicas: service.keep_replicas,
             commit: service.commit.clone(),
+            built_images: service
+                .built
+                .iter()
+                .map(|(name, digest)| (name.clone(), digest.to_string()))
+                .collect(),
             replaces_revision: service.replaces.map(|number| number.0),
             stays_stopped: service.stays_stopped,
             amendment: service.amendment.as_ref().map(amendment),
@@ -144,7 +149,10 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
     let key = ServiceKey::try_from(wire.service.ok_or("no service is named")?).map_err(text)?;
     let spec = wire.spec.ok_or_else(|| format!("service {key}: the declaration has no spec"))?;
     let spec = spec.try_into().map_err(|error| format!("service {key}: {error}"))?;
+    let built =
+        wire.built_images.into_iter().map(|(name, digest)| digest.parse().map(|digest| (name, digest)));
     let declared = ServiceDeclaration {
+        built: built.collect::<Result<_, _>>().map_err(text)?,
         labels: wire.labels,
         annotations: wire.annotations,
         keep_replicas: wire.keep_replicas,

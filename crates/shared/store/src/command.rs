@@ -118,6 +118,9 @@ impl Command {
             Command::Apply(apply) if apply.spec.template.has_platforms() => {
                 apply.spec.needs().max(FeatureLevel::PLATFORMS)
             }
+            Command::PushImage(PushChange::Put(PushedImage { inputs: Some(_), .. })) => {
+                FeatureLevel::STORED_RELEASES
+            }
             Command::Register { info, .. } if info.facts != Default::default() => FeatureLevel::HOST_FACTS,
             Command::PutMember { member } if !member.other_addresses.is_empty() => FeatureLevel::HOST_FACTS,
             Command::Register { info, .. } if !info.platform.is_amd64() => FeatureLevel::PLATFORMS,

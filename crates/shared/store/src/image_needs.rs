@@ -77,7 +77,9 @@ pub(crate) fn needed<'a>(
             false => need.is_own = true,
         }
     }
-    for image in state.pushed_images().iter().filter(|image| is_asked(&image.digest)) {
+    for image in
+        state.pushed_images().iter().chain(state.waiting_images()).filter(|image| is_asked(&image.digest))
+    {
         let need = needed.entry(&image.digest).or_default();
         need.namespaces.insert(image.name.namespace.as_str());
         need.platforms.extend(image.platforms.all());

@@ -12,6 +12,7 @@
 
 mod apply;
 mod backups;
+mod built_images;
 pub mod command;
 mod exposure;
 mod grants;

@@ -178,16 +178,20 @@ impl State {
     /// without a registry are looked up in the namespace of the manifest first: in `shop`, both `web:v2` and
     /// `shop/web:v2` find the image `shop/web:v2`.
     pub fn pushed_image_for(&self, namespace: &Name, reference: &str) -> PushedImageLookup {
-        let (is_named, path) = match split_registry(reference) {
-            (Some(registry), path) if self.is_own_registry(registry) => (true, path.to_owned()),
-            (Some(_), _) => return PushedImageLookup::Elsewhere,
-            (None, path) if path.starts_with(&format!("{namespace}/")) => (false, path.to_owned()),
-            (None, path) => (false, format!("{namespace}/{path}")),
-        };
+        let Some(path) = self.pushed_path(namespace, reference) else { return PushedImageLookup::Elsewhere };
         match self.find_pushed(&path) {
             Some(image) => PushedImageLookup::Found(image),
-            None if is_named => PushedImageLookup::Missing,
+            None if split_registry(reference).0.is_some() => PushedImageLookup::Missing,
             None => PushedImageLookup::Elsewhere,
+        }
+    }
+
+    /// Returns the path that an image name has in the cluster's registry. `None` if it names another registry.
+    pub fn pushed_path(&self, namespace: &Name, reference: &str) -> Option<String> {
+        match split_registry(reference) {
+            (Some(registry), path) => self.is_own_registry(registry).then(|| path.to_owned()),
+            (None, path) if path.starts_with(&format!("{namespace}/")) => Some(path.to_owned()),
+            (None, path) => Some(format!("{namespace}/{path}")),
         }
     }
 

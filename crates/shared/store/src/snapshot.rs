@@ -48,6 +48,7 @@ pub enum Stored<'a> {
     Certificate(&'a Certificate),
     IssuerAccount(&'a IssuerAccount),
     KeptZone(&'a model::KeptZone),
+    ReplacedImage(&'a PushedImage),
     Release(&'a model::Release),
     Outbox(&'a model::Outbox),
     BackupDestination(&'a model::BackupDestination),
@@ -78,6 +79,7 @@ pub struct Objects {
     pub level: FeatureLevel,
     pub image_names: Vec<(String, BTreeSet<Digest>)>,
     pub pushed_images: Vec<PushedImage>,
+    pub replaced_images: Vec<PushedImage>,
     pub pulled_images: Vec<model::PulledImage>,
     pub value_sets: Vec<ValueSet>,
     pub contents: Vec<Content>,
@@ -123,6 +125,7 @@ impl State {
             level,
             image_names,
             pushed_images,
+            replaced_images,
             pulled_images,
             value_sets,
             namespaces,
@@ -166,6 +169,7 @@ impl State {
             .chain((*level != FeatureLevel::FIRST).then_some(Stored::Level(*level)))
             .chain(image_names.iter().map(|(name, digests)| Stored::ImageName(name, digests)))
             .chain(pushed_images.iter().map(|image| Stored::PushedImage(image)))
+            .chain(replaced_images.values().flatten().map(|image| Stored::ReplacedImage(image)))
             .chain(pulled_images.values().map(|image| Stored::PulledImage(image)))
             .chain(value_sets.iter().map(|set| Stored::ValueSet(set)))
             .chain(value_sets.contents().map(|content| Stored::Content(content)))
@@ -209,6 +213,7 @@ impl State {
             level,
             image_names,
             pushed_images,
+            replaced_images,
             pulled_images,
             value_sets,
             contents,
@@ -251,6 +256,9 @@ impl State {
         state.events = events.collect();
         state.image_names = image_names.into_iter().collect();
         state.pushed_images = pushed_images.into_iter().collect();
+        for image in replaced_images {
+            state.replaced_images.entry(image.name.clone()).or_default().push(Arc::new(image));
+        }
         pulled_images.into_iter().for_each(|image| state.put_pulled(image));
         contents.into_iter().for_each(|content| state.value_sets.insert_content(content));
         value_sets.into_iter().for_each(|set| state.value_sets.put(set, None));

@@ -37,6 +37,8 @@ pub struct State {
     pub(crate) level: FeatureLevel,
     pub(crate) image_names: ImageNames,
     pub(crate) pushed_images: PushedImages,
+    /// The built images that each tag had before, the latest first.
+    pub(crate) replaced_images: OrdMap<model::PushedName, Vec<Arc<model::PushedImage>>>,
     /// By namespace and name.
     pub(crate) pulled_images: OrdMap<(Name, String), Arc<model::PulledImage>>,
     pub(crate) value_sets: ValueSets,

@@ -254,6 +254,7 @@ fn preview() -> Vec<Request> {
     let previews = Some(Previews { max: 1, delete_after: Some(Millis::from_secs(1)) });
     let parent = namespace(name("shop"), Allowance { previews, ..Allowance::default() });
     let image = |number| PushedImage {
+        inputs: None,
         name: PushedName {
             namespace: name("shop-1"),
             repository: "web".to_owned(),

@@ -93,6 +93,7 @@ const METHODS: &[(&str, Method)] = &[
     ("/wharf.v1.Cluster/Backup", ServerStream(Idempotent)),
     ("/wharf.v1.Cluster/ListAudit", Unary(Idempotent)),
     ("/wharf.v1.ImageRegistry/FindPart", Unary(Idempotent)),
+    ("/wharf.v1.ImageRegistry/FindBuild", Unary(Idempotent)),
     ("/wharf.v1.ImageRegistry/PushPart", ClientStream),
     ("/wharf.v1.ImageRegistry/PushImage", Unary(Idempotent)),
     ("/wharf.v1.Notifications/PutReceiver", Unary(Idempotent)),

@@ -36,6 +36,11 @@ impl LocalFiles {
     /// running database is damaged, and so is one that later gets single files.
     pub const DATABASE_FILES: [&str; 4] = ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger"];
 
+    /// Whether a file or folder differs between checkouts of one commit, and is no input of a deploy.
+    pub fn is_of_checkout(path: &Path) -> bool {
+        path.ends_with(".git") || path.ends_with(".DS_Store")
+    }
+
     /// Whether a file only keeps its folder in a repository.
     pub fn is_placeholder(path: &str) -> bool {
         [".gitkeep", ".keep", ".gitignore"].iter().any(|name| Path::new(path).ends_with(name))

@@ -2,4 +2,8 @@
 //!
 //! This crate does no I/O. The command line collects the facts, and a dry run uses the same decisions as a deploy.
 
+pub mod builds;
 pub mod commits;
+
+pub mod dockerfile;
+pub mod dockerignore;

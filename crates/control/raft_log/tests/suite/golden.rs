@@ -9,6 +9,7 @@
 mod oidc;
 mod outbox;
 mod receivers;
+mod releases;
 mod routes;
 mod runs;
 mod templates;
@@ -63,6 +64,7 @@ fn encoding_of_commands_is_stable() {
         .chain(oidc::commands())
         .chain(receivers::commands())
         .chain(outbox::commands())
+        .chain(releases::commands())
     {
         check(name, command, encode_command, decode_command);
     }
@@ -81,6 +83,7 @@ fn encoding_of_snapshots_is_stable() {
     check("snapshot-oidc", oidc::state(), encode_snapshot, decode_snapshot);
     check("snapshot-outbox", outbox::state(), encode_snapshot, decode_snapshot);
     check("snapshot-receivers", receivers::state(), encode_snapshot, decode_snapshot);
+    check("snapshot-releases", releases::state(), encode_snapshot, decode_snapshot);
     check("snapshot-routes", routes::state(), encode_snapshot, decode_snapshot);
     check("snapshot-runs", runs::state(), encode_snapshot, decode_snapshot);
     check("snapshot-time", values::state_with_time(), encode_snapshot, decode_snapshot);

@@ -63,6 +63,7 @@ pub(crate) fn pushed_image() -> impl Strategy<Value = PushedImage> {
     let name = name.prop_map(|(namespace, repository, tag)| PushedName { namespace, repository, tag });
     (name, digest(), digest(), any::<u64>(), btree_map(digest(), any::<u64>(), 0..3), time(), platforms())
         .prop_map(|(name, digest, pushed_digest, size_bytes, layers, pushed_at, platforms)| PushedImage {
+            inputs: None,
             manifests: layers.keys().cloned().zip(platforms.stored().cloned()).collect(),
             platforms,
             layers,

@@ -82,6 +82,7 @@ pub(super) fn check_planned(
         layers,
         platforms: Default::default(),
         pushed_at: Timestamp(0),
+        inputs: None,
     };
     check_push(state, image).map_err(request_error)
 }

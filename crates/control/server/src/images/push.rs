@@ -166,12 +166,40 @@ impl Pushes {
         let _ = timeout(REPORT_TIMEOUT, views.wait_for(is_reported)).await;
     }
 
+    async fn do_find_build(
+        &self,
+        asked: Authorized<v1::FindBuildRequest>,
+    ) -> Result<v1::FindBuildResponse, Status> {
+        let name = PushedName::parse(&format!("{}:{}", asked.repository, asked.tag)).map_err(invalid)?;
+        let inputs: Digest = asked.inputs.parse().map_err(invalid)?;
+        let view = self.event_loop.view().await?;
+        let is_on_a_node = |image: &PushedImage| {
+            view.observed
+                .nodes()
+                .any(|(node, report)| view.observed.is_ready(*node) && report.has(&image.digest))
+        };
+        let all = view.state.deployable_images(&name.namespace);
+        let same = all.filter(|image| image.inputs.as_ref() == Some(&inputs) && is_on_a_node(image));
+        let newest = same.max_by_key(|image| (image.name == name, image.pushed_at));
+        let now = view.clock.cluster_time(crate::clock::now());
+        Ok(v1::FindBuildResponse {
+            digest: newest.map(|image| image.digest.to_string()),
+            age_ms: newest.map_or(0, |image| now.since(image.pushed_at).0),
+            tag_differs: view
+                .state
+                .pushed_images()
+                .get(&name)
+                .and_then(|it| Some(*it.inputs.as_ref()? != inputs)),
+        })
+    }
+
     async fn do_push_image(
         &self,
         asked: Authorized<v1::PushImageRequest>,
     ) -> Result<v1::PushImageResponse, Status> {
         let event_loop = self.event_loop.on_behalf_of(asked.requester().clone());
-        let v1::PushImageRequest { repository, tag, manifest } = asked.into_inner();
+        let v1::PushImageRequest { repository, tag, manifest, inputs } = asked.into_inner();
+        let inputs = inputs.map(|text| text.parse()).transpose().map_err(invalid)?;
         let name = tag.map(|tag| PushedName::parse(&format!("{repository}:{tag}"))).transpose();
         let name = name.map_err(invalid)?;
         let budget = Room::of(&self.event_loop.local_view().state, &repository)?.as_ref().map(Room::budget);
@@ -205,6 +233,7 @@ impl Pushes {
             pushed_digest: pushed_digest.clone(),
             size_bytes: accepted.size_bytes,
             layers: recorded_layers(&accepted.layers)?,
+            inputs,
             // The leader sets the time.
             pushed_at: Timestamp(0),
         });
@@ -227,6 +256,11 @@ impl v1::image_registry_server::ImageRegistry for Pushes {
     async fn find_part(&self, request: Request<v1::FindPartRequest>) -> Answer<v1::FindPartResponse> {
         let (asked, write) = self.authorizer.write(request)?;
         write.finish(self.do_find_part(asked).await)
+    }
+
+    async fn find_build(&self, request: Request<v1::FindBuildRequest>) -> Answer<v1::FindBuildResponse> {
+        let (asked, write) = self.authorizer.write(request)?;
+        write.finish(self.do_find_build(asked).await)
     }
 
     async fn push_part(

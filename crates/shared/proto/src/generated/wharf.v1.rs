@@ -7392,6 +7392,9 @@ pub struct PushedImage {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// A hash of the inputs of its build.
+    #[prost(string, optional, tag = "9")]
+    pub inputs: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A change of a node: whether it is schedulable, its labels, whether it counts as down, or its removal.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7686,7 +7689,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75, 80"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75, 80, 81"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -7812,6 +7815,9 @@ pub mod snapshot_record {
         KeptZone(super::KeptZone),
         #[prost(message, tag = "80")]
         Release(super::StoredRelease),
+        /// A built image whose tag has moved.
+        #[prost(message, tag = "81")]
+        ReplacedImage(super::PushedImage),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -8915,6 +8921,12 @@ pub struct ServiceDeclaration {
     /// The replicas of a new revision are not started, and a stopped service stays so. Needs feature level 23.
     #[prost(bool, tag = "21")]
     pub stays_stopped: bool,
+    /// The digests of pushed images by their names, in place of those that the tags have now. The tags move to them.
+    #[prost(btree_map = "string, string", tag = "22")]
+    pub built_images: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {
@@ -16381,6 +16393,28 @@ pub mod volume_copies_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindBuildRequest {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub tag: ::prost::alloc::string::String,
+    /// As in `PushImageRequest`.
+    #[prost(string, tag = "3")]
+    pub inputs: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindBuildResponse {
+    /// The newest such image that a ready node has.
+    #[prost(string, optional, tag = "1")]
+    pub digest: ::core::option::Option<::prost::alloc::string::String>,
+    /// The time since its push.
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    /// Whether the image with the tag has other inputs. Absent if there is none, or if its inputs are unknown.
+    #[prost(bool, optional, tag = "3")]
+    pub tag_differs: ::core::option::Option<bool>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindPartRequest {
     #[prost(string, tag = "1")]
@@ -16463,6 +16497,9 @@ pub struct PushImageRequest {
     pub tag: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bytes = "bytes", tag = "3")]
     pub manifest: ::prost::bytes::Bytes,
+    /// For a built image: a digest of the inputs of its build.
+    #[prost(string, optional, tag = "4")]
+    pub inputs: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushImageResponse {
@@ -16642,6 +16679,31 @@ pub mod image_registry_client {
                 .insert(GrpcMethod::new("wharf.v1.ImageRegistry", "PushImage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Looks for an image that the namespace has built from the same inputs. Needs feature level 24.
+        pub async fn find_build(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindBuildRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindBuildResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.ImageRegistry/FindBuild",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.ImageRegistry", "FindBuild"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -16679,6 +16741,14 @@ pub mod image_registry_server {
             request: tonic::Request<super::PushImageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::PushImageResponse>,
+            tonic::Status,
+        >;
+        /// Looks for an image that the namespace has built from the same inputs. Needs feature level 24.
+        async fn find_build(
+            &self,
+            request: tonic::Request<super::FindBuildRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindBuildResponse>,
             tonic::Status,
         >;
     }
@@ -16880,6 +16950,51 @@ pub mod image_registry_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PushImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.ImageRegistry/FindBuild" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindBuildSvc<T: ImageRegistry>(pub Arc<T>);
+                    impl<
+                        T: ImageRegistry,
+                    > tonic::server::UnaryService<super::FindBuildRequest>
+                    for FindBuildSvc<T> {
+                        type Response = super::FindBuildResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindBuildRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ImageRegistry>::find_build(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindBuildSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

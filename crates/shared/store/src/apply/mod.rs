@@ -249,11 +249,7 @@ impl State {
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PushImage(PushChange::Put(image)) => {
-                let name = image.name.clone();
-                if !self.pushed_images.put(image) {
-                    return Err(Rejected::TooManyPushedImages);
-                }
-                self.forget_pulled_under(&name);
+                self.put_pushed(image)?;
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PushImage(PushChange::Pull(image)) => {
@@ -265,7 +261,7 @@ impl State {
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PushImage(PushChange::Remove { name, digest }) => {
-                self.pushed_images.remove(&name, &digest);
+                self.remove_pushed(&name, &digest);
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PutValueSet(put) => self.put_value_set(put),

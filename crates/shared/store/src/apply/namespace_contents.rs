@@ -127,7 +127,7 @@ impl State {
                 self.contents_of(name);
             value_sets.iter().for_each(|key| self.value_sets.remove(key));
             volumes.iter().for_each(|key| changes.merge(self.drop_volume(key, self.latest())));
-            images.iter().for_each(|image| self.pushed_images.remove(&image.name, &image.digest));
+            images.iter().for_each(|image| self.remove_pushed(&image.name, &image.digest));
             for login in registry_logins {
                 self.registry_logins.remove(&(login.namespace.clone(), login.registry.clone()));
             }

@@ -24,6 +24,7 @@ fn digest(number: u8) -> Digest {
 
 fn push(state: &mut State, path: &str, number: u8) {
     let image = PushedImage {
+        inputs: None,
         name: PushedName::parse(path).unwrap(),
         digest: digest(number),
         pushed_digest: digest(number + 100),
@@ -34,6 +35,20 @@ fn push(state: &mut State, path: &str, number: u8) {
         pushed_at: Timestamp(u64::from(number)),
     };
     state.say(Command::PushImage(PushChange::Put(image))).unwrap();
+}
+
+#[test]
+fn a_few_built_images_outlive_the_move_of_their_tag() {
+    let (mut state, shop) = (State::default(), name("shop"));
+    push(&mut state, "shop/web:v1", 1);
+    let first = PushedImage::clone(state.deployable_images(&shop).next().unwrap());
+    for number in 2..10 {
+        let built = PushedImage { inputs: Some(digest(number)), digest: digest(number), ..first.clone() };
+        state.say(Command::PushImage(PushChange::Put(built))).unwrap();
+    }
+    let kept = Vec::from_iter(state.deployable_images(&shop).map(|image| image.digest.clone()));
+    assert_eq!(kept, [9, 8, 7, 6, 5].map(digest));
+    assert_eq!(state.deployable_images(&name("blog")).count(), 0);
 }
 
 #[test]

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use client::{deploy::needs, query};
 use compose::{Build, LocalFiles, Translation};
+use deploy_planner::builds::Wanted;
 use manifest::{Errors, Manifests, Problem};
-use model::{Declaration, ImagePolicy, Name, ObjectKey, ServiceDeclaration, ServiceKey};
+use model::{CLUSTER_REGISTRY, Declaration, ImagePolicy, Name, ObjectKey, ServiceDeclaration, ServiceKey};
 
 use super::same_images;
 use crate::{
@@ -32,8 +33,7 @@ pub struct Input {
     pub ignored_namespace: Option<Name>,
     /// The images that projects can build, also if their builds are skipped.
     pub buildable: BTreeSet<String>,
-    /// Whether the images that the cluster already has are not built again.
-    pub builds_only_missing: bool,
+    pub wanted_builds: Wanted,
     /// `--quiet-build`.
     pub hides_builds: bool,
     /// The services for whose readiness a first deploy does not wait.
@@ -75,7 +75,7 @@ impl Input {
                 .map(|build| build.image.clone())
                 .collect(),
             folder: projects.first().map_or_else(|| ".".into(), |project| project.directory.clone()),
-            builds_only_missing: false,
+            wanted_builds: Wanted::All,
             hides_builds: false,
             only_started: BTreeSet::new(),
             started_later: BTreeSet::new(),
@@ -134,6 +134,9 @@ impl Input {
     }
 
     pub fn pull(&mut self, pull: Pull) {
+        for build in self.builds_mut().filter(|build| build.is_reused && pull == Pull::Always) {
+            build.options.push("--pull".to_owned());
+        }
         for service in self.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
             let policy = &mut service.spec.image_policy;
             *policy = match pull {
@@ -142,6 +145,22 @@ impl Input {
                 Pull::Missing => ImagePolicy::Missing,
             };
         }
+    }
+
+    /// Makes the services of a namespace run this digest for the name of a built image.
+    pub fn use_built(&mut self, namespace: &Name, reference: &str, digest: &model::Digest) {
+        let is_foreign = reference.starts_with(CLUSTER_REGISTRY)
+            && !reference.starts_with(&format!("{CLUSTER_REGISTRY}/{namespace}/"));
+        let services = self.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut);
+        for service in services.filter(|service| service.key.namespace == *namespace && !is_foreign) {
+            if service.spec.template.images().any(|image| image.reference == reference) {
+                service.built.insert(reference.to_owned(), digest.clone());
+            }
+        }
+    }
+
+    pub fn builds_mut(&mut self) -> impl Iterator<Item = &mut Build> {
+        self.projects.iter_mut().flat_map(|project| &mut project.builds)
     }
 
     pub fn skip_builds(&mut self) {

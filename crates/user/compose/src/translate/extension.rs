@@ -67,7 +67,7 @@ fn remove(node: &mut Node, path: &[&str]) {
 
 /// Merges the fields of manifests in the `x-wharf` of a service into its spec, or into its sidecar.
 pub(super) fn merge<'a>(service: Field<'a>, spec: &mut Draft<'a>) {
-    for field in service.map(KEY).filter(|field| !["as", "routeSettings"].contains(&field.key)) {
+    for field in service.map(KEY).filter(|field| !["as", "builds", "routeSettings"].contains(&field.key)) {
         if let Some(variable) = credentials::evident_within(field.node).first() {
             let message = format!("viewers can read the value of `{}` in `{KEY}`", variable.name);
             field.warn_at_key(message, "use the variable in `environment`, whose values go into a secret");

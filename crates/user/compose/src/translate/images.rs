@@ -143,12 +143,14 @@ fn read(context: &Context<'_>, service: Field<'_>, build: Field<'_>, image: Stri
     }
     let published = service.text_at("image").map(with_tag);
     let is_always_built = service.text_at("pull_policy") == Some("build");
+    let is_reused = reuses(service).or(reuses(context.root)).unwrap_or(false);
     let (service, at) = (service.key.to_owned(), build.node.key_place());
     Build {
         service,
         image,
         published,
         is_always_built,
+        is_reused,
         context: folder,
         dockerfile,
         args,
@@ -156,6 +158,12 @@ fn read(context: &Context<'_>, service: Field<'_>, build: Field<'_>, image: Stri
         environment,
         at,
     }
+}
+
+/// Reads `x-wharf.builds` of a service or of the project.
+fn reuses(parent: Field<'_>) -> Option<bool> {
+    let word = |text: &str| ["reuse", "always"].contains(&text).then_some(text == "reuse");
+    parent.get(super::extension::KEY)?.get("builds")?.parsed("`reuse` or `always`", word)
 }
 
 /// Returns the options that Docker, Podman and Buildah have in common.

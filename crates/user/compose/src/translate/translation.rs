@@ -82,6 +82,8 @@ pub struct Build {
     pub published: Option<String>,
     /// Whether the file asks for a build in each deploy, and not only for a missing image.
     pub is_always_built: bool,
+    /// `x-wharf.builds: reuse`: an image of the cluster with the same inputs takes the place of the build.
+    pub is_reused: bool,
     /// An absolute folder, or a URL.
     pub context: String,
     pub dockerfile: Dockerfile,

@@ -491,6 +491,7 @@ fn remove_pushed_image() -> PushChange {
 
 fn pushed_image() -> PushedImage {
     PushedImage {
+        inputs: None,
         name: PushedName::parse("shop/backend/web:v2").unwrap(),
         digest: Digest::of_hash([4; 32]),
         pushed_digest: Digest::of_hash([5; 32]),

@@ -41,6 +41,10 @@ calls! { |asked|
     FindPartRequest needs in_repository(&asked.repository),
         logs "push image" about user_text(&asked.repository),
         if false;
+    // The inputs can contain passwords, and an answer would confirm the guess of a viewer.
+    FindBuildRequest needs in_repository(&asked.repository),
+        logs "push image" about user_text(&asked.repository),
+        if false;
     PushPartRequest
         needs match &asked.part {
             Some(push_part_request::Part::Start(start)) => in_repository(&start.repository),
@@ -75,6 +79,7 @@ calls! { |asked|
 results! { |answer|
     PullImageResponse => images(&answer.images);
     FindPartResponse;
+    FindBuildResponse;
     PushPartResponse;
     PushImageResponse => json!({ "digest": answer.digest });
     LoadImageResponse => images(&answer.images);

@@ -162,7 +162,7 @@ impl Tool {
             return Err(Refusal { status, code: "DIGEST_INVALID" });
         }
         let tag = tag.filter(|tag| !attachment::is_attachment(tag, &manifest));
-        let pushed = v1::PushImageRequest { repository: repository.clone(), tag, manifest };
+        let pushed = v1::PushImageRequest { repository: repository.clone(), tag, manifest, inputs: None };
         let push = |tool: Tool| {
             let pushed = tool.0.request(pushed.clone());
             async move { tool.images().push_image(pushed).await }

@@ -78,6 +78,9 @@ pub struct Creation {
     /// Build no images, and use those that were pushed before
     #[arg(long)]
     pub no_build: bool,
+    /// Build all images without a cache, also those with `builds: reuse`
+    #[arg(long, conflicts_with = "no_build")]
+    pub no_cache: bool,
     /// always: look up the tags of all images again
     #[arg(long, value_name = "WHEN", default_value = "policy")]
     pub pull: Pull,

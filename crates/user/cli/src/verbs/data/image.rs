@@ -1,10 +1,12 @@
 //! `wharf image`: manages the images of the cluster.
 
 pub mod build;
+mod build_plan;
 mod builder;
 mod changes;
 mod exported;
 mod files;
+mod inputs;
 mod platforms;
 pub mod push;
 mod running;

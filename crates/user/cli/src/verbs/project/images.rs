@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{display::short_digest, levels::require_level, nodes};
+use deploy_planner::builds::Wanted;
 use model::{FeatureLevel, PulledImage};
 
 use crate::{
@@ -92,7 +93,9 @@ pub(super) async fn build(
     for (option, value) in [("ssh", &args.ssh), ("builder", &args.builder), ("memory", &args.memory)] {
         options.extend(value.as_ref().map(|value| format!("--{option}={value}")));
     }
-    for build in input.projects.iter_mut().flat_map(|project| &mut project.builds) {
+    for build in input.builds_mut() {
+        // Scripts go on to use a named image on this machine.
+        build.is_reused &= build.published.is_none();
         build.args.extend(values.iter().cloned());
         build.options.extend(options.iter().cloned());
     }
@@ -100,7 +103,10 @@ pub(super) async fn build(
         say("no service has an image to build");
         return Ok(Code::Done);
     }
-    build::interruptible(build::push_builds(&connect(global).await?, &input)).await?;
+    input.wanted_builds = Wanted::Tagged;
+    let (client, nothing) = (&mut connect(global).await?, Deployed::default());
+    let plan = build::BuildPlan::of(client, &input, &nothing, &Default::default()).await?;
+    build::interruptible(plan.execute(client, &mut input, &nothing)).await?;
     if args.push { publish(&input, Err).await } else { Ok(Code::Done) }
 }
 

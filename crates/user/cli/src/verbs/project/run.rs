@@ -15,6 +15,7 @@ use client::{
     deploy::Ownership,
     levels::{server_level, unsupported},
 };
+use deploy_planner::builds::Wanted;
 use model::{
     ContainerSpec, Declaration, EnvValue, FeatureLevel, JobSpec, Mode as Kind, Mount, Name, SecretBytes,
     Service, ServiceDeclaration, ServiceKey, ServiceSpec, TextPart, TextTemplate, Trigger, ValueRef,
@@ -96,7 +97,7 @@ pub(super) async fn run(
     deploy_dependencies(client, input.clone(), &key, &args).await?;
 
     input.select(std::slice::from_ref(&target), Dependencies::Omitted)?;
-    input.builds_only_missing = !args.build;
+    input.wanted_builds = if args.build { Wanted::All } else { Wanted::Missing };
     for (_, service) in input.translated_mut() {
         let spec = &mut service.spec;
         (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
@@ -194,7 +195,7 @@ async fn deploy_dependencies(
 /// Returns the job for a command of a service.
 fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<ServiceDeclaration, Failure> {
     let service = input.manifests.services().find(|service| service.key == *key);
-    let ServiceDeclaration { spec, labels, .. } =
+    let ServiceDeclaration { spec, labels, built, .. } =
         service.ok_or_else(|| Failure::new(format!("{key} is not declared")))?;
     if args.service_ports && spec.template.ports.iter().any(|port| port.publish.is_some()) {
         return Err(Failure::new(format!(
@@ -231,6 +232,7 @@ fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Servic
     Ok(ServiceDeclaration {
         labels: labels.clone().into_iter().chain(args.labels.iter().cloned()).collect(),
         annotations: [(Service::RUN_OF.to_owned(), key.name.to_string())].into(),
+        built: built.clone(),
         // The name must not be that of an existing service.
         expects: Some(Version::default()),
         ..ServiceDeclaration::new(ServiceKey { name, ..key.clone() }, spec)

@@ -8,6 +8,7 @@ use client::{
     levels::{server_level, unsupported},
     status::ServiceView,
 };
+use deploy_planner::builds::Wanted;
 use model::{
     Declaration, FeatureLevel, ImageRef, Mode as Kind, ObjectKey, RestartWhen, ServiceDeclaration,
     ServiceKey, ServiceSpec, Trigger,
@@ -96,6 +97,10 @@ pub(super) fn read(global: &Global, args: &mut args::Up) -> Result<Input, Failur
     input.consent = args.creation.consent;
     (input.may_change_mounts, input.may_take_over, input.hides_builds) =
         (*change_mounts, *take_over, *quiet_build);
+    for build in input.builds_mut().filter(|_| args.creation.no_cache) {
+        build.options.push("--no-cache".to_owned());
+        build.is_always_built = true;
+    }
     if *no_build {
         input.skip_builds();
     }
@@ -145,7 +150,11 @@ pub(super) async fn deploy(
     if !choice.renewed.is_empty() {
         confirm_deletion(input.consent, "the anonymous volumes of", &choice.renewed)?;
         // Refusals and builds come before the deletion.
-        apply::prepare(client, &mut input.clone(), &ownership).await?;
+        let mut prepared = input.clone();
+        apply::prepare(client, &mut prepared, &ownership).await?;
+        for (reference, digest) in prepared.manifests.services().flat_map(|service| &service.built) {
+            input.use_built(&namespace, reference, digest);
+        }
         // All questions are answered.
         input.consent.yes = true;
         input.skip_builds();
@@ -267,7 +276,7 @@ impl Choice {
         input.started_later.clone_from(&self.started);
         self.keep(input, deployed);
         if self.dialect == Dialect::Compose {
-            input.builds_only_missing = !args.creation.build;
+            input.wanted_builds = if args.creation.build { Wanted::All } else { Wanted::Missing };
             if !args.wait && !args.atomic {
                 input.only_started = &selected - &awaited_until_healthy(input);
             }

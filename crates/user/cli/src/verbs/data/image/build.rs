@@ -1,19 +1,19 @@
 //! Builds the images of Compose projects on this host, and pushes them into the cluster.
 //!
 //! The builder's cache returns the same image for an unchanged context, so its digest stays, and the
-//! services do not change. Dropping the future of [`push_all`] stops the builder and removes all temporary files.
+//! services do not change. Dropping the future of [`BuildPlan::execute`] stops the builder and removes all temporary files.
 
 use std::{path::Path, sync::Arc};
 
-use client::{
-    Client, nodes,
-    query::{self, StatusQuery},
-};
+use client::Client;
 use compose::Build;
-use model::PushedName;
+use deploy_planner::builds::{Step, needless_restart};
+use model::Digest;
 use owo_colors::OwoColorize;
 
+pub use super::{build_plan::BuildPlan, files::push_all as push_files};
 use super::{
+    build_plan::Planned,
     builder::{Builder, tagged},
     changes,
     exported::{self, Export},
@@ -25,15 +25,11 @@ use crate::{
     manifests::Input,
     output::{is_quiet, say},
     signals,
+    verbs::deploy::apply::Deployed,
 };
 
-pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
-    push_builds(client, input).await?;
-    super::files::push_all(client, input).await
-}
-
 /// Runs builds until Ctrl-C or SIGTERM.
-pub async fn interruptible(builds: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub async fn interruptible<T>(builds: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let interrupted = || Failure::new("interrupted; no service was changed").code(Code::Interrupted);
     signals::with_cleanup(builds).await?.ok_or_else(interrupted)?
 }
@@ -44,63 +40,83 @@ pub async fn publish(build: &Build, name: &str) -> Result<(), Failure> {
     Builder::find(&build.service).await?.publish(build, name).await
 }
 
-pub async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
-    let Some((_, first)) = input.builds().next() else { return Ok(()) };
-    input.builds().try_for_each(|(_, build)| check_context(build))?;
-    let builder = Builder::find(&first.service).await?;
-    nodes::wait_until_known(client).await?;
-    let nodes = query::status(&mut client.clone(), StatusQuery::nodes()).await?.nodes;
-    let of_nodes = Vec::from_iter(nodes.iter().map(|it| it.node.info.platform.architecture()));
-    let store = Arc::new(Store::create("wharf-build-")?);
-    // All images are built before the first push, so that a failed build leaves the cluster as it is.
-    let mut built: Vec<(&Build, PushedName, Vec<u8>)> = Vec::new();
-    for (namespace, build) in input.builds() {
-        let name = name_in_cluster(namespace, &build.image)?;
-        let manifest = match built.iter().find(|(earlier, ..)| has_same_result(earlier, build)) {
-            Some((.., manifest)) => manifest.clone(),
-            None => {
-                say(format_args!("building {} with {}", build.image.bold(), builder.program()));
-                let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
-                let mut for_nodes = build.clone();
-                for_nodes.options.extend(platform_option(&build.options, std::env::consts::ARCH, &of_nodes));
-                // Scripts go on to use these names with `docker push` or `compose push`.
-                let same = input.builds().filter(|(_, other)| has_same_result(other, build));
-                let published = same.filter_map(|(_, other)| other.published.as_ref());
-                let others = published.filter(|name| **name != tagged(&build.image));
-                for_nodes.options.extend(others.map(|name| format!("--tag={name}")));
-                for_nodes.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
-                let id = builder.build(&for_nodes, own.path()).await?;
-                let partial = match exported::find(&build.image) {
-                    Some(Export { id: last, manifest, .. }) if last == id => {
-                        has_parts(&client.images(), &name, &manifest).await.then_some(manifest)
-                    }
-                    Some(last) if !last.was_large_change && changes::has_same_form(&last.manifest) => {
-                        Box::pin(changes::export(builder, &id, &store, client.images(), &name)).await
-                    }
-                    Some(_) | None => None,
-                };
-                let manifest = match partial {
-                    Some(manifest) => manifest,
-                    None => load_only(&store, &builder.export(build, &id, own.path()).await?, &name)?,
-                };
-                exported::remember(&build.image, &id, &manifest);
-                manifest
+impl BuildPlan {
+    /// Builds and pushes the planned images, and gives their digests to the services. Returns the warnings.
+    pub async fn execute(
+        mut self,
+        client: &Client,
+        input: &mut Input,
+        deployed: &Deployed,
+    ) -> Result<Vec<String>, Failure> {
+        for Planned { namespace, build, step, .. } in &self.builds {
+            match step {
+                Step::Build => check_context(build)?,
+                Step::Reuse(digest) => input.use_built(namespace, &build.image, digest),
+                Step::Keep => {}
             }
-        };
-        built.push((build, name, manifest));
+        }
+        self.builds.retain(|planned| planned.step == Step::Build);
+        if self.builds.is_empty() {
+            return Ok(self.warnings);
+        }
+        let store = Arc::new(Store::create("wharf-build-")?);
+        // All images are built before the first push, so that a failed build leaves the cluster as it is.
+        let mut built: Vec<(&Planned, Vec<u8>)> = Vec::new();
+        for planned in &self.builds {
+            let manifest =
+                match built.iter().find(|(earlier, _)| has_same_result(&earlier.build, &planned.build)) {
+                    Some((_, manifest)) => manifest.clone(),
+                    None => self.build(client, &store, planned, input).await?,
+                };
+            built.push((planned, manifest));
+        }
+        for (Planned { namespace, build, inputs, facts, .. }, manifest) in built {
+            let name = name_in_cluster(namespace, &build.image)?;
+            // Unknown inputs equal no others.
+            let inputs = inputs.clone().unwrap_or_else(|| Digest::of(&manifest));
+            let digest = push(&client.images(), &store, &name, manifest, Some(inputs)).await?;
+            input.use_built(namespace, &build.image, &digest);
+            let mut running = deployed.services.iter().map(|found| &found.service.spec.template);
+            self.warnings
+                .extend(running.find_map(|running| needless_restart(build, facts, &digest, running)));
+        }
+        Ok(self.warnings)
     }
-    for (_, name, manifest) in built {
-        push(&client.images(), &store, &name, manifest).await?;
-    }
-    Ok(())
-}
 
-/// Chooses the most common architecture of the nodes, unless the file names one, or a node has that of this machine.
-fn platform_option(options: &[String], processor: &str, of_nodes: &[&str]) -> Option<String> {
-    let own = if processor == "aarch64" { "arm64" } else { "amd64" };
-    let is_chosen = of_nodes.contains(&own) || options.iter().any(|it| it.starts_with("--platform"));
-    let common = of_nodes.iter().max_by_key(|one| of_nodes.iter().filter(|other| other == one).count());
-    common.filter(|_| !is_chosen).map(|it| format!("--platform=linux/{it}"))
+    /// Returns the manifest of the new image. Each of its parts is then in the store or in the cluster.
+    async fn build(
+        &self,
+        client: &Client,
+        store: &Arc<Store>,
+        Planned { namespace, build, .. }: &Planned,
+        input: &Input,
+    ) -> Result<Vec<u8>, Failure> {
+        let (builder, name) = (self.builder(build).await?, name_in_cluster(namespace, &build.image)?);
+        say(format_args!("building {} with {}", build.image.bold(), builder.program()));
+        let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
+        // Scripts go on to use these names with `docker push` or `compose push`.
+        let same = self.builds.iter().map(|other| &other.build).filter(|other| has_same_result(other, build));
+        let others = same.flat_map(|other| &other.published).filter(|name| **name != tagged(&build.image));
+        let mut with_tags = build.clone();
+        with_tags.options.extend(others.map(|name| format!("--tag={name}")));
+        with_tags.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
+        let id = builder.build(&with_tags, own.path()).await?;
+        let partial = match exported::find(&build.image) {
+            Some(Export { id: last, manifest, .. }) if last == id => {
+                has_parts(&client.images(), &name, &manifest).await.then_some(manifest)
+            }
+            Some(last) if !last.was_large_change && changes::has_same_form(&last.manifest) => {
+                Box::pin(changes::export(builder, &id, store, client.images(), &name)).await
+            }
+            Some(_) | None => None,
+        };
+        let manifest = match partial {
+            Some(manifest) => manifest,
+            None => load_only(store, &builder.export(build, &id, own.path()).await?, &name)?,
+        };
+        exported::remember(&build.image, &id, &manifest);
+        Ok(manifest)
+    }
 }
 
 fn has_same_result(one: &Build, other: &Build) -> bool {
@@ -109,6 +125,7 @@ fn has_same_result(one: &Build, other: &Build) -> bool {
         image: _,
         published: _,
         is_always_built: _,
+        is_reused: _,
         at: _,
         context,
         dockerfile,
@@ -130,16 +147,4 @@ fn check_context(build: &Build) -> Result<(), Failure> {
             .help("--no-build uses images that were pushed before"));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::platform_option;
-
-    #[test]
-    fn an_arm_laptop_builds_for_the_nodes_unless_the_file_chooses() {
-        assert_eq!(platform_option(&[], "aarch64", &["amd64"]).as_deref(), Some("--platform=linux/amd64"));
-        assert_eq!(platform_option(&[], "aarch64", &["amd64", "arm64"]), None);
-        assert_eq!(platform_option(&["--platform=linux/arm64".to_owned()], "aarch64", &["amd64"]), None);
-    }
 }

@@ -28,6 +28,15 @@ pub(super) enum Builder {
     Buildah,
 }
 
+/// An image in the store of a builder.
+pub(super) struct LocalImage {
+    /// With the image store of containerd, Docker before 29 does not tell a built image from a pulled one.
+    pub is_from_registry: bool,
+    /// The digests of its layers, as one text.
+    pub layers: String,
+    pub age: model::Millis,
+}
+
 impl Builder {
     /// Returns the first builder that works. `service` is one that needs it.
     pub async fn find(service: &str) -> Result<Builder, Failure> {
@@ -58,6 +67,30 @@ impl Builder {
             Builder::Podman => "podman",
             Builder::Buildah => "buildah",
         }
+    }
+
+    /// Returns `None` if the builder lacks the image.
+    pub async fn inspect(self, image: &str) -> Option<LocalImage> {
+        let (command, paths) = match self {
+            Builder::Buildah => {
+                (["inspect", "--type=image"], ["/FromImage", "/OCIv1/rootfs/diff_ids", "/OCIv1/created"])
+            }
+            Builder::Buildx | Builder::Docker | Builder::Podman => {
+                (["image", "inspect"], ["/0/RepoDigests/0", "/0/RootFS/Layers", "/0/Created"])
+            }
+        };
+        let answer = probe(self.program(), &[command, ["--", image]].concat()).await.ok()?;
+        let answer: serde_json::Value = answer.parse().ok()?;
+        let [origin, layers, created] = paths.map(|path| answer.pointer(path));
+        let has_registry =
+            origin.and_then(|name| name.as_str()).is_some_and(|name| !name.starts_with("localhost/"));
+        let created: jiff::Timestamp =
+            created.and_then(|time| time.as_str()?.parse().ok()).unwrap_or_default();
+        Some(LocalImage {
+            is_from_registry: has_registry && answer.pointer("/0/Identity/Build").is_none(),
+            layers: layers?.to_string(),
+            age: jiff::Timestamp::now().duration_since(created).unsigned_abs().into(),
+        })
     }
 
     /// Builds an image, and returns its id. `folder` is for temporary files.

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-pub(super) async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
+pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
     let mut missing = input.file_images();
     if missing.is_empty() {
         return Ok(());
@@ -36,7 +36,7 @@ pub(super) async fn push_all(client: &Client, input: &Input) -> Result<(), Failu
         let store = Store::create("wharf-files-")?;
         let layout = store.path().join("layout");
         tokio::task::block_in_place(|| write_layout(files, &layout)).or_cannot("pack", &files.path)?;
-        push(&client.images(), &store, &name, load_only(&store, &layout, &name)?).await?;
+        push(&client.images(), &store, &name, load_only(&store, &layout, &name)?, None).await?;
     }
     Ok(())
 }

@@ -86,7 +86,7 @@ pub async fn run(global: &Global, image: &str, name: Option<&str>) -> Result<Cod
     for found in loaded {
         let name = name_in_cluster(&global.namespace, known.unwrap_or(&found.name))?;
         let manifest = store.read(&found.digest)?;
-        push(&registry, &store, &name, manifest).await?;
+        push(&registry, &store, &name, manifest, None).await?;
     }
     Ok(Code::Done)
 }
@@ -198,12 +198,14 @@ fn parts(manifest: &[u8]) -> serde_json::Result<Vec<Descriptor>> {
     Ok(layers.into_iter().chain([config]).collect())
 }
 
+/// Returns the digest that revisions get. `inputs` are those of a build.
 pub(super) async fn push(
     registry: &ImageClient,
     store: &Store,
     name: &PushedName,
     manifest: Vec<u8>,
-) -> Result<(), Failure> {
+    inputs: Option<Digest>,
+) -> Result<Digest, Failure> {
     let listed = platforms::manifests(&manifest)
         .iter()
         .map(|digest| store.read(digest))
@@ -227,12 +229,18 @@ pub(super) async fn push(
             let request = v1::PushImageRequest {
                 repository: name.path(),
                 tag: None,
+                inputs: None,
                 manifest: manifest.clone().into(),
             };
             registry.clone().push_image(request).await?;
         }
         let (repository, tag) = (name.path(), Some(name.tag.clone()));
-        let request = v1::PushImageRequest { repository, tag, manifest: manifest.clone() };
+        let request = v1::PushImageRequest {
+            repository,
+            tag,
+            manifest: manifest.clone(),
+            inputs: inputs.as_ref().map(Digest::to_string),
+        };
         match registry.clone().push_image(request).await {
             Ok(pushed) => {
                 let (new, bytes) = (sent.iter().flatten().count(), sent.iter().flatten().sum());
@@ -242,8 +250,9 @@ pub(super) async fn push(
                     "pushed {name} ({digest}); sent {new} of {all} parts, {}",
                     display::size(bytes)
                 ));
-                platforms::report(name, listed.len(), &image.unwrap_or_default().platforms, &node_platforms);
-                return Ok(());
+                let image = image.unwrap_or_default();
+                platforms::report(name, listed.len(), &image.platforms, &node_platforms);
+                return image.digest.parse().or_fail("the answer of the server is invalid");
             }
             // The node that received the parts may have failed, or been replaced. Another node reports the missing
             // parts in the next attempt.

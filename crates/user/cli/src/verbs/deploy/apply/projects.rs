@@ -28,7 +28,7 @@ use crate::{
     exit::{Code, Failure},
     manifests::Input,
     output::eprint,
-    verbs::data::image::build,
+    verbs::data::image::build::{self, BuildPlan},
     wait::WaitTarget,
 };
 
@@ -71,40 +71,40 @@ pub async fn prepare(
     input: &mut Input,
     ownership: &Ownership,
 ) -> Result<(Ownership, Vec<String>), Failure> {
-    let (ownership, warnings) = adapt(client, input, ownership, Mode::Apply).await?;
-    let unpushed = unpushed(input);
-    if !unpushed.is_empty() {
-        // All refusals come before a build, which can take minutes.
-        let planned = plan(client, input.clone(), &ownership, &unpushed).await?;
-        if input.builds_only_missing {
-            skip_present_builds(input, &planned);
-        }
-        build::interruptible(build::push_all(client, input)).await?;
+    let (ownership, mut warnings, deployed) = adapt(client, input, ownership, Mode::Apply).await?;
+    if !unpushed(input).is_empty() {
+        let builds = plan_builds(client, input, &ownership, &deployed).await?;
+        warnings.extend(build::interruptible(builds.execute(client, input, &deployed)).await?);
+        build::interruptible(build::push_files(client, input)).await?;
     }
     Ok((ownership, warnings))
 }
 
-/// Skips the builds of images that the cluster has. A dry run gives the others a digest of zeros.
-fn skip_present_builds(input: &mut Input, planned: &Deployment) {
+async fn plan_builds(
+    client: &mut Client,
+    input: &Input,
+    ownership: &Ownership,
+    deployed: &Deployed,
+) -> Result<BuildPlan, Failure> {
+    let unpushed = unpushed(input);
+    if unpushed.is_empty() {
+        return Ok(BuildPlan::default());
+    }
+    // All refusals come before a build, which can take minutes. A dry run gives missing images a digest of zeros.
+    let planned = plan(client, input.clone(), ownership, &unpushed).await?;
     let specs = planned.plan.services.iter().filter_map(|service| service.resolved.as_ref());
     let images = specs.flat_map(|spec| spec.template.images());
-    let missing = Vec::from_iter(images.filter(|image| image.digest == Some(Digest::of_hash([0; 32]))));
-    let services =
-        |input: &Input| BTreeSet::from_iter(input.builds().map(|(_, build)| build.service.clone()));
-    let buildable = services(input);
-    input.retain_builds(|build| {
-        build.is_always_built || missing.iter().any(|image| image.reference == build.image)
-    });
-    let skipped = Vec::from_iter(&buildable - &services(input)).join(", ");
-    if !skipped.is_empty() {
-        eprint(&format!("note: the cluster has the image of {skipped}; --build builds it again\n"));
-    }
+    let missing = images.filter(|image| image.digest == Some(Digest::of_hash([0; 32])));
+    BuildPlan::of(client, input, deployed, &missing.map(|image| image.reference.clone()).collect()).await
 }
 
 /// Like [`deploy`], for a caller that listens for signals and waits by itself. Returns the targets to wait for.
 pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarget>, Failure> {
-    let (ownership, warnings) = adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
-    build::push_all(client, &input).await?;
+    let (ownership, mut warnings, deployed) =
+        adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
+    let builds = plan_builds(client, &input, &ownership, &deployed).await?;
+    warnings.extend(builds.execute(client, &mut input, &deployed).await?);
+    build::push_files(client, &input).await?;
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
     Ok(execution::show_and_apply(client, &mut deployment, None).await?.targets())
@@ -116,12 +116,7 @@ pub async fn preview(
     mut input: Input,
     ownership: &Ownership,
 ) -> Result<Deployment, Failure> {
-    let (ownership, warnings) = adapt(client, &mut input, ownership, Mode::DryRun).await?;
-    let unbuilt: Vec<String> = input.builds().map(|(_, build)| build.image.clone()).collect();
-    if !unbuilt.is_empty() {
-        let images = unbuilt.join(", ");
-        eprint(&format!("note: only an apply builds {images}, so changed sources are not shown\n"));
-    }
+    let (ownership, warnings, deployed) = adapt(client, &mut input, ownership, Mode::DryRun).await?;
     let has_secrets = input.projects.iter().flat_map(|it| &it.objects).any(|it| it.kind() == Kind::Secret);
     // The caller has read the namespace, and a dry run needs a further permission only for secrets.
     let explain = |failure: Failure| match has_secrets && failure.error().is_denied {
@@ -131,9 +126,11 @@ pub async fn preview(
         ),
         false => failure,
     };
+    let builds = plan_builds(client, &input, &ownership, &deployed).await.map_err(explain)?;
+    builds.assume(&mut input);
     let unpushed = unpushed(&input);
     let mut deployment = plan(client, input, &ownership, &unpushed).await.map_err(explain)?;
-    deployment.warnings = warnings;
+    deployment.warnings = [warnings, builds.warnings].concat();
     Ok(deployment)
 }
 
@@ -155,13 +152,13 @@ fn unpushed(input: &Input) -> Vec<String> {
 }
 
 /// Refuses projects that cannot run, and adapts the others to the services and volumes of the cluster. Returns the
-/// ownership with that of the projects, and warnings.
+/// ownership with that of the projects, warnings, and what is deployed.
 async fn adapt(
     client: &mut Client,
     input: &mut Input,
     ownership: &Ownership,
     mode: Mode,
-) -> Result<(Ownership, Vec<String>), Failure> {
+) -> Result<(Ownership, Vec<String>, Deployed), Failure> {
     input.check_obstacles()?;
     if ownership.is_atomic {
         crate::verbs::deploy::release::require_support(client).await?;
@@ -219,7 +216,7 @@ async fn adapt(
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
     note_new_networks(input, &deployed);
-    Ok((ownership, warnings))
+    Ok((ownership, warnings, deployed))
 }
 
 /// Docker refuses an external network that does not exist, which reveals a wrong name.

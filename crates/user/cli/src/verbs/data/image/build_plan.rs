@@ -1,0 +1,200 @@
+//! Collects the facts for [`deploy_planner::builds`]: the inputs of each build, its bases, and the cluster's images.
+
+use std::collections::BTreeSet;
+
+use client::{
+    Client,
+    levels::server_level,
+    nodes,
+    query::{self, StatusQuery},
+    text::lines,
+};
+use compose::{Build, Translation};
+use deploy_planner::builds::{self, Facts, Step, Tag};
+use model::{ContainerFiles, Digest, FeatureLevel, Millis, Name};
+use proto::v1;
+use tokio::sync::OnceCell;
+
+use super::{
+    builder::{Builder, tagged},
+    inputs,
+    push::name_in_cluster,
+};
+use crate::{
+    exit::{Failure, OrFail as _},
+    manifests::Input,
+    output::eprint,
+    verbs::deploy::apply::Deployed,
+};
+
+/// The architecture for which a builder on this machine builds by default.
+const OWN_ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+#[derive(Default)]
+pub struct BuildPlan {
+    pub(super) builds: Vec<Planned>,
+    pub(super) builder: OnceCell<Builder>,
+    pub warnings: Vec<String>,
+}
+
+pub(super) struct Planned {
+    pub namespace: Name,
+    /// With the platform of the nodes.
+    pub build: Build,
+    /// `None` if they cannot be read.
+    pub inputs: Option<Digest>,
+    pub facts: Facts,
+    pub step: Step,
+}
+
+impl BuildPlan {
+    /// Plans the builds of the input, and prints the notes. `missing` are the images that the cluster lacks.
+    pub async fn of(
+        client: &mut Client,
+        input: &Input,
+        deployed: &Deployed,
+        missing: &BTreeSet<String>,
+    ) -> Result<BuildPlan, Failure> {
+        let mut plan = BuildPlan::default();
+        if input.builds().next().is_none() {
+            return Ok(plan);
+        }
+        nodes::wait_until_known(client).await?;
+        let nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
+        let of_nodes = Vec::from_iter(nodes.iter().map(|it| it.node.info.platform.architecture()));
+        let knows_inputs = server_level(client).await? >= FeatureLevel::STORED_RELEASES;
+        for project in &input.projects {
+            for mut build in project.builds.iter().cloned() {
+                build.options.extend(platform_option(&build.options, OWN_ARCHITECTURE, &of_nodes));
+                let tag = if missing.contains(&build.image) { Tag::Missing } else { Tag::UnknownInputs };
+                let facts =
+                    Facts { tag, was_always_built: was_always_built(project, deployed), ..Facts::default() };
+                let mut next = Planned {
+                    namespace: project.namespace.clone(),
+                    build,
+                    inputs: None,
+                    facts,
+                    step: Step::Build,
+                };
+                match knows_inputs {
+                    true => plan.examine(client, &mut next).await?,
+                    false => next.facts.obstacle = Some("the servers are of an earlier version".to_owned()),
+                }
+                plan.builds.push(next);
+            }
+        }
+        let decided = builds::plan(
+            &Vec::from_iter(plan.builds.iter().map(|it| (&it.build, &it.facts))),
+            input.wanted_builds,
+        );
+        plan.builds.iter_mut().zip(decided.steps).for_each(|(planned, step)| planned.step = step);
+        eprint(&lines(decided.notes.iter().map(|note| format!("note: {note}"))));
+        Ok(BuildPlan { warnings: decided.warnings, ..plan })
+    }
+
+    pub(super) async fn builder(&self, build: &Build) -> Result<Builder, Failure> {
+        self.builder.get_or_try_init(|| Builder::find(&build.service)).await.copied()
+    }
+
+    /// Adds the inputs of a build, and what the cluster knows about them.
+    async fn examine(
+        &self,
+        client: &Client,
+        Planned { namespace, build, inputs, facts, .. }: &mut Planned,
+    ) -> Result<(), Failure> {
+        let mut explicit = build.clone();
+        explicit.options.extend(platform_option(&build.options, "", &[OWN_ARCHITECTURE]));
+        let (own, sources) = match tokio::task::block_in_place(|| inputs::hash(&explicit)) {
+            Ok(hashed) => hashed,
+            Err(error) => {
+                facts.obstacle = Some(error.to_string());
+                return Ok(());
+            }
+        };
+        facts.obstacle = sources.is_remote.then(|| "its Dockerfile adds a remote source".to_owned());
+        let (mut all, mut pulled) = (own.to_string(), Vec::new());
+        for base in sources.images.iter().map(|name| tagged(name)) {
+            if let Some(index) = self.builds.iter().position(|it| it.build.published.as_ref() == Some(&base))
+            {
+                facts.bases.push(index);
+                all.extend(self.builds[index].inputs.as_ref().map(Digest::to_string));
+            } else if let Ok(builder) = self.builder(build).await
+                && let Some(local) = builder.inspect(&base).await
+            {
+                match local.is_from_registry {
+                    true => pulled.push((local.age, base)),
+                    false => all += &local.layers,
+                }
+            }
+        }
+        let (name, inputs) =
+            (name_in_cluster(namespace, &build.image)?, inputs.insert(Digest::of(all.as_bytes())));
+        let request =
+            v1::FindBuildRequest { repository: name.path(), tag: name.tag, inputs: inputs.to_string() };
+        let found = match client.images().find_build(request).await {
+            // A viewer's dry run does without it.
+            Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
+            answer => answer?.into_inner(),
+        };
+        let digest = found
+            .digest
+            .map(|text| text.parse())
+            .transpose()
+            .or_fail("the answer of the server is invalid")?;
+        facts.same = digest.zip(Some(Millis(found.age_ms)));
+        facts.tag = found
+            .tag_differs
+            .map_or(facts.tag, |differs| if differs { Tag::OtherInputs } else { Tag::SameInputs });
+        if let Some((_, base)) = pulled.iter().find(|(age, _)| age.0 < found.age_ms) {
+            facts.obstacle = Some(format!("this machine has a newer {base}"));
+        }
+        Ok(())
+    }
+
+    /// Gives the services of a dry run the images that the builds are expected to have. That of changed sources has a
+    /// digest of zeros.
+    pub fn assume(&self, input: &mut Input) {
+        for Planned { namespace, build: Build { image, .. }, facts, step, .. } in &self.builds {
+            let (digest, note) = match (step, &facts.same, facts.tag) {
+                (Step::Keep, ..) => continue,
+                (Step::Reuse(digest), ..) => (Some(digest.clone()), None),
+                (Step::Build, Some((same, _)), _) => {
+                    (Some(same.clone()), Some("from sources that were built before"))
+                }
+                (Step::Build, None, Tag::OtherInputs) => {
+                    (Some(Digest::of_hash([0; 32])), Some("whose sources have changed"))
+                }
+                (Step::Build, None, _) => (None, Some("so changed sources are not shown")),
+            };
+            digest.inspect(|digest| input.use_built(namespace, image, digest));
+            eprint(&lines(note.map(|note| format!("note: only an apply builds {image}, {note}"))));
+        }
+    }
+}
+
+/// The versions whose `compose up` built all images did not keep the files of containers.
+fn was_always_built(project: &Translation, deployed: &Deployed) -> bool {
+    let keeping =
+        project.services().filter(|service| service.spec.container_files != ContainerFiles::Discard);
+    let mut running = keeping.filter_map(|service| deployed.service(&service.key)).peekable();
+    running.peek().is_some() && running.all(|service| service.spec.container_files == ContainerFiles::Discard)
+}
+
+/// Chooses the most common architecture of the nodes, unless the file names one, or a node has that of this machine.
+fn platform_option(options: &[String], own: &str, of_nodes: &[&str]) -> Option<String> {
+    let is_chosen = of_nodes.contains(&own) || options.iter().any(|it| it.starts_with("--platform"));
+    let common = of_nodes.iter().max_by_key(|one| of_nodes.iter().filter(|other| other == one).count());
+    common.filter(|_| !is_chosen).map(|it| format!("--platform=linux/{it}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::platform_option;
+
+    #[test]
+    fn an_arm_laptop_builds_for_the_nodes_unless_the_file_chooses() {
+        assert_eq!(platform_option(&[], "arm64", &["amd64"]).as_deref(), Some("--platform=linux/amd64"));
+        assert_eq!(platform_option(&[], "arm64", &["amd64", "arm64"]), None);
+        assert_eq!(platform_option(&["--platform=linux/arm64".to_owned()], "arm64", &["amd64"]), None);
+    }
+}
