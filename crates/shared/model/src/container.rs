@@ -187,6 +187,11 @@ impl ContainerSpec {
     }
 }
 
+/// Whether a text in the form of [`ContainerSpec::user`] means root.
+pub fn is_root_user(user: &str) -> bool {
+    matches!(user.split(':').next(), Some("" | "0" | "root"))
+}
+
 /// An image reference as the user wrote it, and the digest that it had when the spec was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageRef {

@@ -97,7 +97,9 @@ pub use backup::{
 pub use certificate::{
     Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
 };
-pub use container::{Capabilities, CapabilityBase, ContainerSpec, ImageRef, Reservation, Resources, Ulimit};
+pub use container::{
+    Capabilities, CapabilityBase, ContainerSpec, ImageRef, Reservation, Resources, Ulimit, is_root_user,
+};
 pub use directory::{
     Directory, DirectoryEntry, DirectoryUpdate, Endpoint, ListedCaller, ListedReplica, ListedService,
     ListedServices, NodeEncryption, TunnelKey,

@@ -145,6 +145,8 @@ pub struct ImageFacts {
     pub volumes: Vec<String>,
     /// The lowest TCP port of `EXPOSE`.
     pub port: Option<u16>,
+    /// Whether its `USER` is another one than root.
+    pub has_user: bool,
 }
 
 /// A declared service. Its images may lack digests.

@@ -16,8 +16,8 @@ pub trait Files {
     /// Returns the names of the entries of a folder, sorted.
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError>;
 
-    /// Returns a hash of the names, contents, owners and modes of the files of an image, or the reason why they
-    /// cannot be one. Links in a folder are not followed.
+    /// Returns a tag that follows from the files of an image, or the reason why they cannot be
+    /// one. Links in a folder are not followed.
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError>;
 }
 
@@ -27,6 +27,8 @@ pub struct LocalFiles {
     pub path: PathBuf,
     /// The folders in it that are sent without their content.
     pub excluded: Vec<PathBuf>,
+    /// The user and the group that take the place of the owner of `path`, in all files.
+    pub owner: Option<(u32, u32)>,
 }
 
 impl LocalFiles {
@@ -41,9 +43,9 @@ impl LocalFiles {
         path.ends_with(".git") || path.ends_with(".DS_Store")
     }
 
-    /// Whether a file only keeps its folder in a repository.
+    /// Whether a file only keeps its folder in a repository, or belongs to the Finder.
     pub fn is_placeholder(path: &str) -> bool {
-        [".gitkeep", ".keep", ".gitignore"].iter().any(|name| Path::new(path).ends_with(name))
+        [".gitkeep", ".keep", ".gitignore", ".DS_Store"].iter().any(|name| Path::new(path).ends_with(name))
     }
 }
 

@@ -134,6 +134,7 @@ pub fn translate(
         names: crate::ContainerNames::new(Some(project), &context.namespace),
         directory: project.directory.clone(),
         namespace: context.namespace.clone(),
+        private_files: sets.private_files.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),
         builds: images.builds,
         closed_hosts: traefik.closed_hosts().into_iter().collect(),

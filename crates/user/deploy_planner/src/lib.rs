@@ -4,6 +4,7 @@
 
 pub mod builds;
 pub mod commits;
+pub mod owners;
 
 pub mod dockerfile;
 pub mod dockerignore;

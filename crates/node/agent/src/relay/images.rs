@@ -203,7 +203,7 @@ pub(super) async fn resolve(
     Ok(stream.send(Frame::ResolvedImage(resolved)).await?)
 }
 
-/// Sends the paths that an image declares as volumes, and its lowest port.
+/// Sends the paths that an image declares as volumes, its lowest port, and whether it has a user.
 pub(super) async fn list_volumes(
     host: &Host,
     request: v1::open::ListImageVolumes,
@@ -222,9 +222,10 @@ pub(super) async fn list_volumes(
     };
     let ports = configs.iter().flat_map(|config| &config.exposed_ports);
     let image_port = ports.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).min();
+    let has_user = configs.iter().any(|config| !model::is_root_user(&config.user));
     let paths =
         configs.into_iter().flat_map(|config| config.volumes).map(|path| (path, String::new())).collect();
-    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths, image_port })).await?)
+    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths, image_port, has_user })).await?)
 }
 
 async fn answer(host: &Host, stream: &mut RelayStream, images: &[Image]) -> Result<(), StreamError> {

@@ -9140,6 +9140,9 @@ pub struct ApplyResult {
     /// The number of the last release that has changed the service.
     #[prost(uint64, optional, tag = "29")]
     pub release: ::core::option::Option<u64>,
+    /// With `imageVolumes: keep`: the names of its images whose `USER` is another one than root.
+    #[prost(string, repeated, tag = "30")]
+    pub images_with_user: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -14587,6 +14590,9 @@ pub mod relay_frame {
         /// The lowest TCP port that an image exposes.
         #[prost(uint32, optional, tag = "2")]
         pub image_port: ::core::option::Option<u32>,
+        /// Whether the `USER` of an image is another one than root.
+        #[prost(bool, tag = "3")]
+        pub has_user: bool,
     }
     /// The resource usage of the node's replicas.
     #[derive(Clone, PartialEq, ::prost::Message)]

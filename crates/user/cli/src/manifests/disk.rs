@@ -10,10 +10,7 @@ use std::{
 
 use compose::{FileError, FileKind, Files, LocalFiles, Metadata};
 
-use super::{
-    file_archive::{self, Times},
-    read_limited,
-};
+use super::{file_archive, read_limited};
 
 #[derive(Default)]
 pub(super) struct Disk {
@@ -50,8 +47,7 @@ impl Files for Disk {
     }
 
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError> {
-        let (digest, _) = file_archive::write(files, Times::Omitted, io::sink()).map_err(file_error)?;
-        Ok(digest.hex()[..32].to_owned())
+        file_archive::tag(files).map_err(file_error)
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {

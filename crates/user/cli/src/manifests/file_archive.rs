@@ -20,28 +20,65 @@ const MAX_ENTRIES: usize = 200_000;
 const MAX_ID: u32 = 65_535;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Times {
-    /// Web servers derive the validators for caches from them.
-    Kept,
-    /// Makes the archive equal in all checkouts.
-    Omitted,
+pub enum Form {
+    /// With the times of the files, from which web servers derive the validators for caches.
+    Shipped,
+    /// Equal in all checkouts of a commit.
+    Inputs,
+    /// With the owners and modes of this checkout. Clients below feature level 24 use its hash as the tag.
+    Checkout,
 }
 
-pub(super) fn owner(found: &fs::Metadata) -> (u32, u32) {
+/// Returns the tag of the image of some files: `HASH-UID-GID`, with the owner of their top.
+pub(super) fn tag(files: &LocalFiles) -> io::Result<String> {
+    Ok(with_owner(files, &hash(files, Form::Inputs)?, owner(&files.path.metadata()?)).0)
+}
+
+fn hash(files: &LocalFiles, form: Form) -> io::Result<String> {
+    Ok(write(files, form, io::sink())?.0.hex()[..32].to_owned())
+}
+
+/// Returns the tag and the files of an image in which another owner takes the place of the local one.
+pub fn with_owner(files: &LocalFiles, tag: &str, (uid, gid): (u32, u32)) -> (String, LocalFiles) {
+    let hash = tag.split('-').next().unwrap_or_default();
+    (format!("{hash}-{uid}-{gid}"), LocalFiles { owner: Some((uid, gid)), ..files.clone() })
+}
+
+/// Like [`with_owner`], for the owner of a deployed tag. Equal files get that tag. `None` if its owner is unknown.
+pub fn following(files: &LocalFiles, tag: &str, deployed: &str) -> Option<(String, LocalFiles)> {
+    match Vec::from_iter(deployed.split('-'))[..] {
+        [_, uid, gid] => Some(with_owner(files, tag, (uid.parse().ok()?, gid.parse().ok()?))),
+        _ => hash(files, Form::Checkout).ok().filter(|hash| hash == deployed).zip(Some(files.clone())),
+    }
+}
+
+pub fn owner(found: &fs::Metadata) -> (u32, u32) {
     if found.uid().max(found.gid()) > MAX_ID { (0, 0) } else { (found.uid(), found.gid()) }
 }
 
 /// Writes a tar archive with the files at [`LocalFiles::TOP`]. Returns its digest and its size.
-pub fn write(files: &LocalFiles, times: Times, output: impl Write) -> io::Result<(Digest, u64)> {
+pub fn write(files: &LocalFiles, form: Form, output: impl Write) -> io::Result<(Digest, u64)> {
     let mut archive = tar::Builder::new(Hashing::new(output));
+    let local = owner(&files.path.metadata()?);
     for (path, found) in entries(files)? {
+        if form != Form::Checkout && path != files.path && LocalFiles::is_of_checkout(&path) {
+            continue;
+        }
         let name: PathBuf =
             Path::new(LocalFiles::TOP).iter().chain(path.iter().skip(files.path.iter().count())).collect();
-        let (mut header, (uid, gid)) = (Header::new_gnu(), owner(&found));
+        let mut header = Header::new_gnu();
         header.set_metadata_in_mode(&found, HeaderMode::Complete);
+        let (uid, gid) = match form {
+            Form::Inputs => (0, 0),
+            Form::Shipped if owner(&found) == local => files.owner.unwrap_or(local),
+            Form::Shipped | Form::Checkout => owner(&found),
+        };
+        if form == Form::Inputs {
+            header.set_mode(found.mode() & u32::from(deploy_planner::owners::INPUT_BITS));
+        }
         header.set_uid(uid.into());
         header.set_gid(gid.into());
-        header.set_mtime(if times == Times::Kept { found.mtime().try_into().unwrap_or(0) } else { 0 });
+        header.set_mtime(if form == Form::Shipped { found.mtime().try_into().unwrap_or(0) } else { 0 });
         let mut append = || match found.file_type() {
             kind if kind.is_symlink() => archive.append_link(&mut header, &name, path.read_link()?),
             kind if kind.is_dir() => archive.append_data(&mut header, &name, io::empty()),

@@ -1,6 +1,10 @@
 //! The result of a translation: the objects to apply, and the work that the caller has to do on its own machine.
 
-use std::{collections::BTreeMap, fmt, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    path::PathBuf,
+};
 
 use manifest::{Place, Problem};
 use model::{Declaration, Name, ServiceDeclaration, ServiceKey};
@@ -37,6 +41,8 @@ pub struct Translation {
     pub named_volumes: Vec<NamedVolume>,
     /// The mounts of local files, by their services and targets.
     pub sources: BTreeMap<(Name, String), LocalSource>,
+    /// The targets and owners of the top-level configs and secrets that have the owner of their local file.
+    pub private_files: BTreeSet<(String, Option<String>)>,
     /// The files to push as images before the objects are applied, by their references.
     pub file_images: BTreeMap<String, LocalFiles>,
     /// The volumes that may have the data of the mounts of folders, by their services and targets.

@@ -20,11 +20,19 @@ pub(super) struct ValueSets {
     names: BTreeMap<(ValueSetKind, String), Name>,
     taken: BTreeSet<(ValueSetKind, Name)>,
     declared: BTreeMap<ValueSetKey, ValueSetDeclaration>,
+    /// See [`crate::Translation::private_files`].
+    pub(super) private_files: BTreeSet<(String, Option<String>)>,
 }
 
 impl ValueSets {
     pub(super) fn new(namespace: Name) -> ValueSets {
-        ValueSets { namespace, names: BTreeMap::new(), taken: BTreeSet::new(), declared: BTreeMap::new() }
+        ValueSets {
+            namespace,
+            names: BTreeMap::new(),
+            taken: BTreeSet::new(),
+            declared: BTreeMap::new(),
+            private_files: BTreeSet::new(),
+        }
     }
 
     /// Returns the name of the set that is made from `source`. It has a suffix if another source has the wanted one.
@@ -100,12 +108,16 @@ impl Content {
 
     /// Reads a file or folder. `shown` is its path in the project.
     pub(super) fn read(files: &dyn Files, path: &Path, shown: &str) -> Result<Content, ContentError> {
-        Content::read_part(files, &LocalFiles { path: path.to_owned(), excluded: Vec::new() }, shown)
+        Content::read_part(
+            files,
+            &LocalFiles { path: path.to_owned(), excluded: Vec::new(), owner: None },
+            shown,
+        )
     }
 
     pub(super) fn read_part(
         files: &dyn Files,
-        LocalFiles { path, excluded }: &LocalFiles,
+        LocalFiles { path, excluded, owner: _ }: &LocalFiles,
         shown: &str,
     ) -> Result<Content, ContentError> {
         if files.metadata(path) == Err(FileError::NotFound) {
@@ -164,7 +176,7 @@ impl Content {
                 if entries.iter().any(|name| LocalFiles::DATABASE_FILES.contains(&name.as_str())) {
                     return Err(ContentError::Database);
                 }
-                for name in entries.iter().filter(|name| *name != ".git") {
+                for name in entries.iter().filter(|name| !LocalFiles::is_of_checkout(Path::new(name))) {
                     let key = if key == UNNAMED { name.clone() } else { format!("{key}/{name}") };
                     self.add(files, &path.join(name), root, &key)?;
                 }

@@ -158,8 +158,9 @@ impl Control {
                         .iter()
                         .find_map(|list| u16::try_from(list.image_port?).ok())
                         .filter(|port| *port > 0);
+                    let has_user = lists.iter().any(|list| list.has_user);
                     let all = lists.into_iter().flat_map(|list| list.paths.into_keys());
-                    let all = ImageFacts { volumes: all.take(MAX_IMAGE_VOLUMES).collect(), port };
+                    let all = ImageFacts { volumes: all.take(MAX_IMAGE_VOLUMES).collect(), port, has_user };
                     self.answers.volumes.put(key, all.clone());
                     return Ok(Some(all));
                 }
@@ -180,6 +181,16 @@ impl Control {
             format!("the volumes of image {reference:?} of service {service} cannot be looked up: {cause}");
         Err(refuse(if is_silent { Reason::NodeSilent } else { Reason::ImageUnresolved }, message))
     }
+}
+
+/// Returns the names of the images of a resolved spec that have a user, by the facts of its declaration.
+pub(super) fn images_with_user(
+    declared: &model::ServiceDeclaration,
+    spec: &model::ServiceSpec,
+) -> Vec<String> {
+    let facts = |image: &ImageRef| declared.facts.images.get(image.digest.as_ref()?)?.as_ref();
+    let images = spec.template.images().filter(|image| facts(image).is_some_and(|facts| facts.has_user));
+    images.map(|image| image.reference.clone()).collect()
 }
 
 fn paths(frame: Frame) -> Option<Paths> {

@@ -11,7 +11,10 @@ use store::Outcome;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};
 
-use super::{facts::Intent, namespaces, ports, value_sets};
+use super::{
+    facts::{Intent, images_with_user},
+    namespaces, ports, value_sets,
+};
 use crate::{
     access::Authorized,
     control::{Control, images::pushed},
@@ -46,7 +49,7 @@ impl Control {
             );
         }
         let published = ports::published(&declarations);
-        let reply = self.apply_declarations(declarations, intent, may_read.as_ref()).await?;
+        let reply = self.apply_declarations(&mut declarations, intent, may_read.as_ref()).await?;
         let result = |applied: &Applied| match applied {
             Applied::Service(service) if !declared.contains(&ObjectKey::Service(service.service.clone())) => {
                 ObjectResult::Affected(apply_result(service, answer, &binding))
@@ -54,6 +57,11 @@ impl Control {
             _ => object_result(applied, answer, dry_run, &binding),
         };
         let mut response: v1::ApplyResponse = reply.applied.iter().map(result).collect();
+        let services = declarations.iter().filter_map(Declaration::as_service).zip(reply.services());
+        for (result, (declared, applied)) in response.results.iter_mut().zip(services) {
+            result.images_with_user =
+                applied.current.iter().flat_map(|it| images_with_user(declared, &it.spec)).collect();
+        }
         response.release = reply.release.filter(|it| it.is_within(may_read.as_ref())).map(|it| (&*it).into());
         if dry_run {
             self.add_port_obstacles(&published, may_read.is_some(), &mut response.results).await;
@@ -64,12 +72,12 @@ impl Control {
     /// Applies declarations. Images that the cluster does not have are resolved through registries.
     pub(crate) async fn apply_declarations(
         &self,
-        mut declarations: Vec<Declaration>,
+        declarations: &mut [Declaration],
         intent: Intent,
         may_read: Option<&model::NamespaceSet>,
     ) -> Result<Reply, Status> {
-        self.add_platforms(&mut declarations, intent == Intent::DryRun, may_read).await?;
-        self.apply_with_facts(&mut declarations, intent, may_read).await
+        self.add_platforms(declarations, intent == Intent::DryRun, may_read).await?;
+        self.apply_with_facts(declarations, intent, may_read).await
     }
 
     pub(crate) async fn do_delete(
@@ -249,6 +257,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         unfit: applied.unfit.iter().map(unfit).collect(),
         port_conflicts: Vec::new(),
         blocking_firewalls: Vec::new(),
+        images_with_user: Vec::new(),
         unchecked_nodes: Vec::new(),
         namespace_allow_from: allow_from_to_wire(applied.namespace_rules.as_deref()),
     }

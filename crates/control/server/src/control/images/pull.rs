@@ -76,9 +76,9 @@ impl Control {
             "spec": { "image": reference },
         });
         let declared = manifest::parse("the image", &manifest.to_string());
-        let declarations = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.objects;
+        let mut declarations = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.objects;
         check_namespaces(&self.event_loop.local_view().state, &declarations, may_read)?;
-        let reply = self.apply_declarations(declarations, Intent::DryRun, may_read).await?;
+        let reply = self.apply_declarations(&mut declarations, Intent::DryRun, may_read).await?;
         let resolved = reply.services().next().and_then(|applied| applied.current.as_ref());
         let image = resolved.map(|service| service.spec.template.main.image.clone());
         image.ok_or_else(|| Status::internal("the image was not resolved"))

@@ -9,6 +9,7 @@ mod execution;
 pub mod local_data;
 mod older_servers;
 pub mod origin;
+pub mod owners;
 mod projects;
 mod running_mounts;
 mod sharing;

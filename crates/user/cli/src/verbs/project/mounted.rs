@@ -158,6 +158,8 @@ fn named_paths<'a>(
 
 /// Returns the targets of the mounts that a deploy would give other files. A refused dry run shows none.
 async fn changed_targets(client: &mut Client, input: &Input, running: &ReplicaTemplate) -> Vec<String> {
+    let mut input = input.clone();
+    crate::verbs::deploy::apply::owners::keep(&mut input, |_| Some(running));
     let mut manifests = input.manifests.clone();
     for service in manifests.objects.iter_mut().filter_map(model::Declaration::as_service_mut) {
         // Only the files matter, so no registry has to be asked, and no dependency has to exist.

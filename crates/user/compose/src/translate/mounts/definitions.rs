@@ -45,10 +45,12 @@ pub(super) fn defined(
         content.as_ref().unwrap_or(&Content::default()),
         stated.unwrap_or(if is_private { 0o400 } else { 0o444 }) & 0o555,
     );
-    json["target"] = container::absolute(field.text_at("target").unwrap_or(definition.key)).into();
+    let target = container::absolute(field.text_at("target").unwrap_or(definition.key));
+    json["target"] = target.as_str().into();
     match (field.text_at("uid"), field.text_at("gid")) {
         (None, None) => {
             let top = content.as_ref().filter(|_| is_private).and_then(|it| it.metadata.values().next());
+            sets.private_files.extend(top.map(|top| (target, owner(top))));
             top.and_then(owner).into_iter().for_each(|owner| json["owner"] = owner.into());
         }
         (user, None) => json["owner"] = user.into(),

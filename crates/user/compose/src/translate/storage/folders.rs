@@ -94,8 +94,10 @@ impl<'a, 'w> Folders<'a, 'w> {
         let is_apart =
             |it: &&&Local| it.path.starts_with(path) && !(it.is_sent && self.contains(path, &it.path));
         let excluded: Vec<PathBuf> = self.data.values().filter(is_apart).map(|it| it.path.clone()).collect();
-        let read =
-            || Shipment::of(self.context, LocalFiles { path: path.to_owned(), excluded }, used).map(Rc::new);
+        let read = || {
+            Shipment::of(self.context, LocalFiles { path: path.to_owned(), excluded, owner: None }, used)
+                .map(Rc::new)
+        };
         self.shipments.entry((path, used)).or_insert_with(read).clone()
     }
 

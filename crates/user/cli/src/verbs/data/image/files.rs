@@ -19,7 +19,7 @@ use crate::{
     exit::{Failure, OrFail as _},
     manifests::{
         Input,
-        file_archive::{self, Times},
+        file_archive::{self, Form},
     },
 };
 
@@ -45,7 +45,7 @@ pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
 fn write_layout(files: &LocalFiles, layout: &Path) -> io::Result<()> {
     let (blobs, draft) = (layout.join("blobs/sha256"), layout.join("layer"));
     fs::create_dir_all(&blobs)?;
-    let (layer, size) = file_archive::write(files, Times::Kept, BufWriter::new(File::create(&draft)?))?;
+    let (layer, size) = file_archive::write(files, Form::Shipped, BufWriter::new(File::create(&draft)?))?;
     fs::rename(draft, blobs.join(layer.hex()))?;
     let media_type = |kind: &str| format!("application/vnd.oci.image.{kind}");
     let put = |kind: &str, document: Json| -> io::Result<Json> {

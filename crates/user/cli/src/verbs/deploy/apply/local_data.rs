@@ -154,6 +154,7 @@ mod tests {
             is_external: false,
         };
         let project = Translation {
+            private_files: Default::default(),
             files: Vec::new(),
             context: None,
             wrong_context: None,

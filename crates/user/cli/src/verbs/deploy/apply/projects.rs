@@ -20,6 +20,7 @@ use super::{
     commits::{self, Head},
     earlier_routes, earlier_volumes, execution, local_data, older_servers,
     origin::Origin,
+    owners,
     running_mounts::{self, dropped_image_volumes},
     sharing, warn_of,
 };
@@ -72,12 +73,42 @@ pub async fn prepare(
     ownership: &Ownership,
 ) -> Result<(Ownership, Vec<String>), Failure> {
     let (ownership, mut warnings, deployed) = adapt(client, input, ownership, Mode::Apply).await?;
-    if !unpushed(input).is_empty() {
-        let builds = plan_builds(client, input, &ownership, &deployed).await?;
-        warnings.extend(build::interruptible(builds.execute(client, input, &deployed)).await?);
-        build::interruptible(build::push_files(client, input)).await?;
-    }
+    let builds = plan_builds(client, input, &ownership, &deployed).await?;
+    let has_temporary_files = !unpushed(input).is_empty();
+    let pushing = push_images(client, input, builds, &ownership, &deployed);
+    warnings.extend(if has_temporary_files { build::interruptible(pushing).await? } else { pushing.await? });
     Ok((ownership, warnings))
+}
+
+/// Builds and pushes all images. Returns warnings.
+async fn push_images(
+    client: &mut Client,
+    input: &mut Input,
+    builds: BuildPlan,
+    ownership: &Ownership,
+    deployed: &Deployed,
+) -> Result<Vec<String>, Failure> {
+    let warnings = builds.execute(client, input, deployed).await?;
+    settle_owners(client, input, ownership, deployed).await?;
+    build::push_files(client, input).await?;
+    Ok(warnings)
+}
+
+/// Gives new mounts to the users of their containers where they need it. Only nodes know the users of images.
+async fn settle_owners(
+    client: &mut Client,
+    input: &mut Input,
+    ownership: &Ownership,
+    deployed: &Deployed,
+) -> Result<(), Failure> {
+    if owners::give_new(&mut input.clone(), deployed, |_| true).is_empty() {
+        return Ok(());
+    }
+    let planned = plan(client, input.clone(), ownership, &unpushed(input)).await?.plan;
+    let has_user =
+        |image: &String| planned.services.iter().any(|it| it.result.images_with_user.contains(image));
+    eprint(&lines(owners::give_new(input, deployed, has_user)));
+    Ok(())
 }
 
 async fn plan_builds(
@@ -103,8 +134,7 @@ pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarg
     let (ownership, mut warnings, deployed) =
         adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
     let builds = plan_builds(client, &input, &ownership, &deployed).await?;
-    warnings.extend(builds.execute(client, &mut input, &deployed).await?);
-    build::push_files(client, &input).await?;
+    warnings.extend(push_images(client, &mut input, builds, &ownership, &deployed).await?);
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
     Ok(execution::show_and_apply(client, &mut deployment, None).await?.targets())
@@ -128,6 +158,7 @@ pub async fn preview(
     };
     let builds = plan_builds(client, &input, &ownership, &deployed).await.map_err(explain)?;
     builds.assume(&mut input);
+    settle_owners(client, &mut input, &ownership, &deployed).await.map_err(explain)?;
     let unpushed = unpushed(&input);
     let mut deployment = plan(client, input, &ownership, &unpushed).await.map_err(explain)?;
     deployment.warnings = [warnings, builds.warnings].concat();
@@ -186,6 +217,7 @@ async fn adapt(
     {
         head.check_early(client, input).await?;
     }
+    owners::keep_deployed(input, &deployed);
     checkouts::describe(input);
     checkouts::create_data_volumes(input, &deployed);
     let mut findings = earlier_volumes::find(input, &deployed);
