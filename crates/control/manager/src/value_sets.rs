@@ -177,6 +177,8 @@ enum Expected {
     OneValue,
     /// One value, which is inserted with escapes.
     UrlEncoded,
+    /// Texts whose keys are names of variables.
+    Variables,
     /// One value or all values, for a mount.
     Any,
 }
@@ -206,6 +208,9 @@ impl DeclaredSets {
                         resolver.fill(template, Expected::Text, MAX_VARIABLE_BYTES, place);
                     }
                 }
+            }
+            for used in &mut container.env_from {
+                resolver.resolve(used, Expected::Variables);
             }
             for mount in &mut container.mounts {
                 match mount {
@@ -308,6 +313,15 @@ fn used_bytes(
     let service = service.clone();
     let value = match key {
         Some(key) => values.get(key),
+        None if expected == Expected::Variables => {
+            for key in values.keys() {
+                let bytes = used_bytes(&service, set.clone(), Some(key), values, Expected::Text)?;
+                if !manifest::is_env_name(key) || bytes > MAX_VARIABLE_BYTES {
+                    return Err(ValueError::NoVariable { service, set, key: key.clone() });
+                }
+            }
+            return Ok(0);
+        }
         None if expected == Expected::Any => return Ok(0),
         None => values.values().next().filter(|_| values.len() == 1),
     };
@@ -320,7 +334,9 @@ fn used_bytes(
                 }
                 Expected::UrlEncoded => Ok(url_encoded(&value.0).len()),
                 Expected::Text if !is_text => Err(ValueError::NotText { service, set }),
-                Expected::Text | Expected::OneValue | Expected::Any => Ok(value.0.len()),
+                Expected::Text | Expected::OneValue | Expected::Variables | Expected::Any => {
+                    Ok(value.0.len())
+                }
             }
         }
         (None, Some(key)) => Err(ValueError::NoKey { service, set, key: key.to_owned(), keys: keys(values) }),

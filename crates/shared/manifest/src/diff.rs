@@ -287,7 +287,7 @@ fn show_changed_values(old: Declared<'_>, new: Declared<'_>, kept: &[ValueRef], 
         let are_resolved = known.iter().chain(&uses).all(|used| used.content.is_some());
         if are_resolved && (known.len() != uses.len() || !known.iter().zip(&uses).all(is_same)) {
             let fields = SOURCES.map(|field| format!("{path}.{field}"));
-            fields.iter().for_each(|field| after.append(field, " (changed)"));
+            fields.iter().chain([&path]).for_each(|field| after.append(field, " (changed)"));
         }
     }
 }
@@ -301,6 +301,7 @@ fn value_uses(declared: Declared<'_>) -> Vec<(String, Vec<&ValueRef>)> {
                 uses.push((format!("{path}.{field}.{}", step(name)), value.value_refs().collect()));
             }
         }
+        uses.push((format!("{path}.envFrom"), container.env_from.iter().collect()));
         for mount in &container.mounts {
             if let Mount::Values { target, source, .. } = mount {
                 uses.push((format!("{path}.mounts[{}]", step(target)), source.value_refs().collect()));

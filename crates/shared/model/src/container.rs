@@ -21,6 +21,8 @@ pub struct ContainerSpec {
     pub user: Option<String>,
     /// Extends the image's environment and overrides variables of the same name.
     pub env: BTreeMap<String, EnvValue>,
+    /// Configs and secrets of which each key is a variable. Later ones override earlier ones, and `env` all.
+    pub env_from: Vec<ValueRef>,
     /// Variables of the image that the container does not get.
     pub unset_env: BTreeSet<String>,
     pub resources: Resources,
@@ -64,6 +66,7 @@ impl ContainerSpec {
             working_dir: None,
             user: None,
             env: BTreeMap::new(),
+            env_from: Vec::new(),
             unset_env: BTreeSet::new(),
             resources: Resources::default(),
             health: Health::default(),
@@ -109,6 +112,7 @@ impl ContainerSpec {
             groups,
             shm_size,
             terminal,
+            env_from,
             // Compose files with these have run on older agents, and continue to. Only servers need their level.
             unset_env: _,
             open_input: _,
@@ -136,6 +140,7 @@ impl ContainerSpec {
             (!no_new_privileges, FeatureLevel::NO_NEW_PRIVILEGES),
             (health.ignore_image, FeatureLevel::HEALTH_NONE),
             (health.primary.is_some(), FeatureLevel::FAILOVER),
+            (!env_from.is_empty(), FeatureLevel::VARIABLES),
             (has_values, FeatureLevel::VALUE_SETS),
             (self.has_url_encoding(), FeatureLevel::URL_ENCODING),
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),
@@ -174,14 +179,19 @@ impl ContainerSpec {
 
     /// Iterates over the configs and secrets that the container uses. One can occur several times.
     pub fn value_refs(&self) -> impl Iterator<Item = &ValueRef> {
-        let env = self.env.values().chain(self.command_values.values()).flat_map(EnvValue::value_refs);
+        let env = self
+            .env
+            .values()
+            .chain(self.command_values.values())
+            .flat_map(EnvValue::value_refs)
+            .chain(&self.env_from);
         env.chain(self.mounts.iter().filter_map(Mount::values).flat_map(MountedValues::value_refs))
     }
 
     /// Iterates over the same uses, to set their contents before the template becomes a revision.
     pub fn value_refs_mut(&mut self) -> impl Iterator<Item = &mut ValueRef> {
         let texts = self.env.values_mut().chain(self.command_values.values_mut());
-        let env = texts.flat_map(EnvValue::value_refs_mut);
+        let env = texts.flat_map(EnvValue::value_refs_mut).chain(&mut self.env_from);
         let mounted = self.mounts.iter_mut().filter_map(Mount::values_mut);
         env.chain(mounted.flat_map(MountedValues::value_refs_mut))
     }

@@ -404,6 +404,11 @@ pub enum ValueError {
     )]
     NotText { service: ServiceKey, set: ValueSetKey },
     #[error(
+        "service {service} has {set} in `envFrom`, but its key {key:?} cannot be a variable: each value needs a key \
+         without spaces and `=`, and at most 120 KiB"
+    )]
+    NoVariable { service: ServiceKey, set: ValueSetKey, key: String },
+    #[error(
         "service {service} uses a value of {set} as text, but the value is UTF-16, as PowerShell's `>` writes it: save \
          its file as UTF-8 without BOM"
     )]

@@ -96,7 +96,9 @@ fn environment(source: &Source<'_>) -> Vec<String> {
         EnvValue::Text(text) => (name.as_str(), text.as_str()),
         EnvValue::Template(_) => (name.as_str(), source.values.env.get(name).map_or("", String::as_str)),
     });
-    for (name, value) in image.chain(ours).chain(manifest) {
+    let of_sets = source.values.env.iter().filter(|(name, _)| !source.container.env.contains_key(*name));
+    let of_sets = of_sets.map(|(name, value)| (name.as_str(), value.as_str()));
+    for (name, value) in image.chain(of_sets).chain(ours).chain(manifest) {
         match environment.iter_mut().find(|(known, _)| *known == name) {
             Some(entry) => entry.1 = value,
             None => environment.push((name, value)),

@@ -66,6 +66,12 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
             lens!(env),
         )
         .field(
+            "envFrom",
+            "Configs and secrets of which each key becomes a variable. Later ones override earlier ones, and `env` overrides all.",
+            List { item: value::whole_set(), min: 0, max: 16 },
+            lens!(env_from),
+        )
+        .field(
             "unsetEnv",
             "Variables of the image that the container does not get.",
             Set(List { item: ENV_NAME, min: 0, max: 1_000 }),

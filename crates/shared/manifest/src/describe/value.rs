@@ -28,10 +28,14 @@ pub(crate) struct WrittenValue {
 /// The fields of which a value needs exactly one.
 pub(crate) const SOURCES: [&str; 3] = ["config", "secret", "template"];
 
-pub(crate) fn fields() -> Fields<WrittenValue> {
+fn set_fields() -> Fields<WrittenValue> {
     Fields::<WrittenValue>::new()
         .optional("config", "The name of a config in the namespace of the service.", NAME, lens!(config))
         .optional("secret", "The name of a secret in the namespace of the service.", NAME, lens!(secret))
+}
+
+pub(crate) fn fields() -> Fields<WrittenValue> {
+    set_fields()
         .optional(
             "key",
             "The key of the value, if the config or secret has keys. Without it, a mount has all values as files.",
@@ -109,6 +113,16 @@ pub(crate) fn env_value() -> impl crate::shape::Shape<Value = EnvValue> {
                 }
             },
         },
+    }
+}
+
+pub(crate) fn whole_set() -> impl crate::shape::Shape<Value = ValueRef> {
+    let record =
+        Record::new("EnvFrom", "A config or secret with variables.", WrittenValue::default(), set_fields());
+    Via {
+        shape: record.exactly_one_of(&["config", "secret"]),
+        into: |written: WrittenValue| written.source()?.value_refs().next().cloned(),
+        from: |used, _| WrittenValue::of_set(used),
     }
 }
 

@@ -452,6 +452,7 @@ fn container(name: Name, ports: Vec<Port>, probed: bool) -> BoxedStrategy<Contai
                 pre_stop,
                 open_input,
                 unset_env: unset_env.into_iter().collect(),
+                env_from: Vec::new(),
                 host,
                 restart: None,
             }

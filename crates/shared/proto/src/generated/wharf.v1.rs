@@ -488,6 +488,9 @@ pub struct ContainerSpec {
     /// Variables of the image that the container does not get.
     #[prost(string, repeated, tag = "25")]
     pub unset_env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Configs and secrets of which each key is a variable. Later ones override earlier ones, and `env` all.
+    #[prost(message, repeated, tag = "29")]
+    pub env_from: ::prost::alloc::vec::Vec<ValueRef>,
     /// Whether the standard input never ends, also without a terminal.
     #[prost(bool, tag = "26")]
     pub open_input: bool,

@@ -52,6 +52,12 @@ impl Host {
         users: &UserMapping,
     ) -> Result<ContainerValues, Failure> {
         let mut values = ContainerValues::default();
+        for used in &container.env_from {
+            let SetValues::All(all) = self.values_of(used)? else { return Err(missing(used).into()) };
+            values.env.extend(
+                all.into_iter().map(|(name, value)| (name, String::from_utf8_lossy(&value.0).into_owned())),
+            );
+        }
         for (name, value) in &container.env {
             if let EnvValue::Template(template) = value {
                 let text = self.fill(template)?;
