@@ -102,10 +102,13 @@ impl<'a> GrantCheck<'a> {
     }
 
     fn of_value_set(&self, set: &ValueSetKey) -> Vec<Excess> {
+        // The next deploy can give the variables of a project to any of its services.
+        let has_variables = self.state.value_sets().get(set).is_some_and(|set| set.has_variables());
         self.users(&set.to_string(), self.state.services_in(&set.namespace), |service| {
             let mut in_containers = self.in_use(service).flat_map(ReplicaTemplate::value_refs);
             let mut in_routes = service.spec.routes.iter().flat_map(Route::secrets);
-            in_containers.any(|used| used.set(&set.namespace) == *set)
+            has_variables
+                || in_containers.any(|used| used.set(&set.namespace) == *set)
                 || set.kind == ValueSetKind::Secret && in_routes.any(|name| *name == set.name)
         })
     }

@@ -35,6 +35,15 @@ impl<C: Codec> Manager<C> {
             let key = declared.key.clone();
             let (known, current) = (state.value_sets().get(&key), state.value_sets().current(&key));
             let ValueSetDeclaration { mut labels, mut annotations, merge, .. } = declared;
+            if let Some(known) = known.filter(|_| key.kind == ValueSetKind::Secret) {
+                match known.annotations.get_key_value(ValueSet::VARIABLES) {
+                    Some((name, text)) => drop(annotations.insert(name.clone(), text.clone())),
+                    None if annotations.contains_key(ValueSet::VARIABLES) => {
+                        errors.push(ValueError::NotForVariables(key.clone()))
+                    }
+                    None => {}
+                }
+            }
             if let Some(known) = known.filter(|_| merge) {
                 (labels, annotations) = (known.labels.clone(), known.annotations.clone());
             }

@@ -159,6 +159,16 @@ pub struct ValueRef {
     pub content: Option<ContentId>,
 }
 
+impl ValueSet {
+    /// The annotation of a secret with the variables of a project, which all who deploy it may read. A secret has it
+    /// from its creation, or never.
+    pub const VARIABLES: &str = "wharf/variables";
+
+    pub fn has_variables(&self) -> bool {
+        self.annotations.contains_key(ValueSet::VARIABLES)
+    }
+}
+
 impl ValueRef {
     pub fn set(&self, namespace: &Name) -> ValueSetKey {
         ValueSetKey { kind: self.kind, namespace: namespace.clone(), name: self.name.clone() }

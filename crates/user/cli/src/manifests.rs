@@ -7,6 +7,7 @@ mod files;
 mod input;
 pub mod projects;
 pub mod same_images;
+pub mod stored_variables;
 pub mod subfolders;
 pub mod value_folder;
 

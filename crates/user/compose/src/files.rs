@@ -19,6 +19,27 @@ pub trait Files {
     /// Returns a tag that follows from the files of an image, or the reason why they cannot be
     /// one. Links in a folder are not followed.
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError>;
+
+    /// Returns the secret of the cluster that `x-wharf.variables` names, or the reason why it cannot be read.
+    fn stored_variables(&self, project: &str, secret: &model::Name) -> Result<StoredVariables, String> {
+        Ok(StoredVariables { secret: format!("{project}/{secret}"), values: None })
+    }
+}
+
+/// The variables that a project keeps in the cluster.
+#[derive(Clone)]
+pub struct StoredVariables {
+    /// The name of the secret, with its namespace.
+    pub secret: String,
+    /// `None` if the secret does not exist.
+    pub values: Option<BTreeMap<String, String>>,
+}
+
+/// Leaves out the values.
+impl fmt::Debug for StoredVariables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredVariables").field("secret", &self.secret).finish_non_exhaustive()
+    }
 }
 
 /// A file or folder of a project that is sent to the nodes.

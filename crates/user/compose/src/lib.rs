@@ -15,9 +15,9 @@ mod files;
 mod tree;
 
 pub use container_names::ContainerNames;
-pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
+pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request, StoredVariables};
 pub use load::{
-    FILE_NAMES, LOCAL_CONTEXT, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name,
+    FILE_NAMES, LOCAL_CONTEXT, MASK, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name,
     split_command,
 };
 pub use translate::*;

@@ -1,7 +1,7 @@
 //! Reads a project as `docker-compose config` does. Source: the Compose specification, and that program where the
 //! specification is silent.
 //!
-//! 1. [`inputs`] finds the files, the [`variables`] and the name of the project.
+//! 1. [`inputs`] finds the files, the [`variables`] and the name of the project. [`stored`] adds those of the cluster.
 //! 2. [`values`] interpolates each document, and [`long_form`] expands its short forms and paths.
 //! 3. [`documents`] follows `include` and `extends`, and [`merge`] combines the results.
 //! 4. [`complete`] applies profiles, env files and defaults, and [`references`] checks the names that services use.
@@ -13,6 +13,7 @@
 
 mod contexts;
 mod inputs;
+mod stored;
 mod variables;
 
 mod scalars;
@@ -41,6 +42,7 @@ use manifest::{Errors, Problem};
 pub use contexts::LOCAL_CONTEXT;
 pub use inputs::{FILE_NAMES, OVERRIDE_NAMES, default_files};
 pub use recognize::is_compose;
+pub use stored::MASK;
 pub use words::split_command;
 
 use crate::{Node, Request, Variable};
@@ -71,6 +73,8 @@ pub struct Project {
     pub inactive: Node,
     /// The variables of the shell and of the env files of the project.
     pub variables: Vec<Variable>,
+    /// The names of those that the cluster stores.
+    pub stored: Vec<String>,
     pub warnings: Vec<Problem>,
 }
 
@@ -85,10 +89,12 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
         Choice::Forbidden(problem) => Some(problem),
     };
     let name = inputs.project_name(&documents, &mut context)?;
+    stored::add(&documents, &name, &mut inputs, &mut context)?;
     inputs.variables.set_project_name(&name);
     let scope =
         Scope { directory: &inputs.directory, variables: &inputs.variables, including: &inputs.paths };
     let root = scope.combine(documents, &mut context);
+    stored::check_missing(&mut context);
     context.check()?;
     let Some(mut root) = root else {
         let help = "a Compose file has its services below `services:`";
@@ -111,6 +117,7 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
         root,
         inactive,
         variables,
+        stored: context.stored.variables.clone().into_entries().map(|(name, _)| name).collect(),
         warnings: context.into_warnings(),
     })
 }

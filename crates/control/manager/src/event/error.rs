@@ -404,6 +404,11 @@ pub enum ValueError {
     )]
     NotText { service: ServiceKey, set: ValueSetKey },
     #[error(
+        "{0} was not created with `wharf secret set --variables`, so only administrators may read it; choose another \
+         name, or delete it and create it in that way"
+    )]
+    NotForVariables(ValueSetKey),
+    #[error(
         "service {service} has {set} in `envFrom`, but its key {key:?} cannot be a variable: each value needs a key \
          without spaces and `=`, and at most 120 KiB"
     )]

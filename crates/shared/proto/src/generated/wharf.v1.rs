@@ -9558,6 +9558,10 @@ pub struct ReadSecretRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
+    /// Needs only the permission to write secrets, and is refused unless the secret was created with the annotation
+    /// `wharf/variables`.
+    #[prost(bool, tag = "3")]
+    pub as_variables: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]

@@ -64,9 +64,12 @@ pub struct SetValues {
     /// Read a value from each file in a folder and its subfolders. The key is its path in the folder
     #[arg(long, value_name = "FOLDER")]
     pub folder: Option<PathBuf>,
-    /// Read a value from each line NAME=VALUE of a file, by the rules of Docker Compose
+    /// Read a value from each line NAME=VALUE of a file, by the rules of Docker Compose; - is standard input
     #[arg(long = "env-file", value_name = "FILE")]
     pub env_files: Vec<PathBuf>,
+    /// Create a secret for the `x-wharf.variables` of a project. All roles that deploy there can read it
+    #[arg(long)]
+    pub variables: bool,
     /// Key of the value on standard input
     #[arg(short, long, value_name = "KEY", conflicts_with_all = ["texts", "files", "folder", "env_files"], value_parser = read_key)]
     pub key: Option<String>,

@@ -18,6 +18,8 @@ pub(super) struct Disk {
     pub known: BTreeMap<PathBuf, String>,
     /// Words that no file read so far contains.
     pub unseen: RefCell<BTreeSet<String>>,
+    /// The variables of `--set`, which replace stored ones even if they are empty.
+    pub set: BTreeMap<String, String>,
 }
 
 impl Files for Disk {
@@ -48,6 +50,19 @@ impl Files for Disk {
 
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError> {
         file_archive::tag(files).map_err(file_error)
+    }
+
+    fn stored_variables(
+        &self,
+        project: &str,
+        secret: &model::Name,
+    ) -> Result<compose::StoredVariables, String> {
+        let mut stored = super::stored_variables::read(project, secret)?;
+        for (name, value) in stored.values.iter_mut().flatten() {
+            self.unseen.borrow_mut().remove(name);
+            self.set.get(name).inspect(|set| value.clone_from(set));
+        }
+        Ok(stored)
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {

@@ -53,7 +53,7 @@ impl<'a> Projects<'a> {
             variables,
             profiles: Vec::new(),
             paths: Vec::new(),
-            disk: Disk { known: BTreeMap::new(), unseen },
+            disk: Disk { known: BTreeMap::new(), unseen, set: variables.set.iter().cloned().collect() },
         }
     }
 

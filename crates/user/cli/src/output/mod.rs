@@ -11,6 +11,7 @@ pub mod describe;
 pub mod format;
 pub mod json_path;
 pub mod live;
+pub mod masks;
 pub mod notices;
 pub mod options;
 pub mod plan;
@@ -86,7 +87,7 @@ pub fn say(line: impl std::fmt::Display) {
         return;
     }
     let mut out = anstream::stdout().lock();
-    let _ = writeln!(out, "{}", harmless(&line.to_string())).and_then(|()| out.flush());
+    let _ = writeln!(out, "{}", harmless(&masks::masked(&line.to_string()))).and_then(|()| out.flush());
 }
 
 /// Prints a note on standard error. The text contains its own line breaks.
@@ -104,7 +105,7 @@ pub fn report_wait(line: &str) {
 /// Prints an error, a warning or a prompt on standard error, also with `--quiet`.
 pub fn report(text: &str) {
     let mut out = anstream::stderr().lock();
-    let _ = out.write_all(harmless(text).as_bytes()).and_then(|()| out.flush());
+    let _ = out.write_all(harmless(&masks::masked(text)).as_bytes()).and_then(|()| out.flush());
 }
 
 /// Whether colours are printed on standard output.

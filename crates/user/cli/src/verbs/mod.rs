@@ -27,6 +27,7 @@ use crate::{
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     destination::announce(global);
+    crate::manifests::stored_variables::select_cluster(global);
     if matches!(verb, Verb::Run(_)) {
         // The output belongs to the command.
         be_quiet();

@@ -130,6 +130,17 @@ impl Plan {
         for service in &self.services {
             warnings.extend(service.result.value_warnings.iter().cloned().chain(service.unfit_warnings()));
         }
+        for (set, result) in
+            self.value_sets.iter().filter(|(set, _)| set.key.kind == model::ValueSetKind::Secret)
+        {
+            let is_empty = |key: &String| {
+                set.values.as_ref().and_then(|all| all.get(key)).is_some_and(|it| it.0.is_empty())
+            };
+            let erased = result.changes.iter().filter(|change| change.was_present && is_empty(&change.key));
+            warnings.extend(
+                erased.map(|it| format!("{} becomes empty", format!("{} {}", set.key, it.key).trim_end())),
+            );
+        }
         // Jobs have no names in the DNS.
         let created = self.declared_services().filter(|it| it.outcome == Outcome::Created && !it.is_job);
         warnings.extend(hidden_domains::warnings(created.map(|it| &it.key)));

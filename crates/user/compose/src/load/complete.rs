@@ -162,7 +162,11 @@ fn read_files<'a>(
             continue;
         };
         let is_optional = file.get("required").and_then(Node::boolean) == Some(false);
-        if !is_optional || context.request.files.metadata(path) != Err(FileError::NotFound) {
+        if context.stored.files.iter().any(|replaced| replaced == path) {
+            if context.spend(context.stored.variables.size(), &named.at).is_some() {
+                read.replace_with(&context.stored.variables);
+            }
+        } else if !is_optional || context.request.files.metadata(path) != Err(FileError::NotFound) {
             let is_raw = file.text_at("format") == Some("raw");
             read.read(&EnvFile { path, named_at: Some(&named.at), is_raw, help }, outer, context);
         }

@@ -29,6 +29,7 @@ pub(super) struct Context<'a> {
     pub(super) unset: BTreeMap<String, Position>,
     /// The variables that an error has already named as required.
     pub(super) required: BTreeSet<String>,
+    pub(super) stored: super::stored::Stored,
     spent_bytes: usize,
 }
 
@@ -41,6 +42,7 @@ impl<'a> Context<'a> {
             reported: BTreeSet::new(),
             unset: BTreeMap::new(),
             required: BTreeSet::new(),
+            stored: Default::default(),
             spent_bytes: 0,
         }
     }

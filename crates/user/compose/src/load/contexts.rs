@@ -70,7 +70,7 @@ pub(super) fn choose<'a>(
     }))
 }
 
-fn entry<'n>(map: &'n extended_yaml::Node, key: &str) -> Option<&'n extended_yaml::Node> {
+pub(super) fn entry<'n>(map: &'n extended_yaml::Node, key: &str) -> Option<&'n extended_yaml::Node> {
     let extended_yaml::Value::Map(entries) = &map.value else { return None };
     entries.iter().find(|(known, _)| known == key).map(|(_, node)| node)
 }

@@ -58,6 +58,16 @@ impl Variables {
         self.0.into_iter()
     }
 
+    /// `source` is the origin of the value in messages.
+    pub(super) fn set(&mut self, name: String, value: String, source: &str) {
+        self.0.insert(name.clone(), variable(name, value, Vec::new(), Position::hidden(source, 1)));
+    }
+
+    /// Adds or replaces variables.
+    pub(super) fn replace_with(&mut self, others: &Variables) {
+        self.0.extend(others.0.clone());
+    }
+
     pub(super) fn set_project_name(&mut self, name: &str) {
         let value = Value::Scalar(Scalar { text: name.to_owned(), variables: Vec::new() });
         self.0.insert(

@@ -5,6 +5,7 @@ mod files;
 mod forms;
 mod inputs;
 mod properties;
+mod stored;
 
 use compose::{Project, Request};
 use serde_json::Value as Json;

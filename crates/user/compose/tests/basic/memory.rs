@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
+use compose::{FileError, FileKind, Files, LocalFiles, Metadata, Request, StoredVariables};
 
 /// The working directory of all tests.
 pub const FOLDER: &str = "/project";
@@ -15,6 +15,8 @@ pub struct Memory {
     /// The content and the mode of each file.
     files: BTreeMap<PathBuf, (Vec<u8>, u32)>,
     folders: BTreeSet<PathBuf>,
+    /// The variables in the cluster.
+    pub stored: Option<BTreeMap<String, String>>,
 }
 
 impl Memory {
@@ -65,6 +67,10 @@ impl Files for Memory {
         let sizes =
             self.files.iter().filter(|(path, _)| is_sent(path)).map(|(_, (content, _))| content.len());
         Ok(format!("{:032x}", sizes.sum::<usize>()))
+    }
+
+    fn stored_variables(&self, project: &str, secret: &model::Name) -> Result<StoredVariables, String> {
+        Ok(StoredVariables { secret: format!("{project}/{secret}"), values: self.stored.clone() })
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {

@@ -71,7 +71,8 @@ calls! { |asked|
         if !asked.dry_run;
     ListNamespacesRequest needs to_list(&asked.name);
     ListValueSetsRequest needs to_list(&asked.namespace);
-    ReadSecretRequest needs in_namespaces(ReadSecrets, [asked.namespace.as_str()]),
+    ReadSecretRequest
+        needs in_namespaces(if asked.as_variables { WriteSecrets } else { ReadSecrets }, [asked.namespace.as_str()]),
         logs "read secret" about names(&asked.namespace, &asked.name);
 }
 

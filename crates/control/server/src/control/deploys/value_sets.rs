@@ -1,6 +1,7 @@
 //! Configs and secrets: their results in an apply, lists, and the values of a secret.
 //!
-//! Only [`Control::do_read_secret`] returns values of secrets, and only to users with a separate permission.
+//! Only [`Control::do_read_secret`] returns values of secrets. That needs a separate permission, except for the
+//! variables of a project.
 
 use std::collections::BTreeSet;
 
@@ -88,6 +89,9 @@ impl Control {
             name: Name::new(&asked.name).map_err(invalid)?,
         };
         let view = self.leaders_view().await?;
+        if asked.as_variables && view.state.value_sets().get(&set).is_some_and(|set| !set.has_variables()) {
+            return Err(Status::permission_denied(manager::ValueError::NotForVariables(set).to_string()));
+        }
         let content = view.state.value_sets().current(&set);
         let content = content.ok_or_else(|| not_found(format!("there is no {set}")))?;
         Ok(v1::ReadSecretResponse { values: values_to_wire(&content.values) })

@@ -96,6 +96,9 @@ pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deploym
         let of_script = service.script_note().filter(|_| !started_later.contains(&service.key));
         eprint(&lines(service.notes().into_iter().chain(of_script)));
         warn_of(&service.database_warnings());
+        if let Some(((_, running), new)) = service.before().zip(service.spec()) {
+            warn_of(deploy_planner::variables::erased(&service.key, running, &new.template).as_slice());
+        }
         warn_of(&Vec::from_iter(service.result.warnings.iter().map(|it| format!("{}: {it}", service.key))));
     }
     let results: Vec<v1::ApplyResult> = plan.declared_services().map(|it| it.result.clone()).collect();

@@ -10,7 +10,7 @@ use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
     manifests::{self, Input},
-    output::{eprint, print},
+    output::{eprint, masks::masked, print},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
@@ -35,7 +35,7 @@ pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
             data.render(&documents, String::new)?
         }
     };
-    print(&text)?;
+    print(&masked(&text))?;
     if text.len() > manifest::MAX_FILE_BYTES {
         let limit = manifest::MAX_FILE_BYTES;
         warn_of(&[format!("a manifest has at most {limit} bytes: split the output into several files")]);

@@ -10,6 +10,7 @@ use crate::{
     manifests,
     output::{
         eprint,
+        masks::masked,
         plan::{self, Detail},
         print,
     },
@@ -26,7 +27,7 @@ pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
     } else {
         plan::describe(&planned, Detail::Fields)
     };
-    print(&text)?;
+    print(&masked(&text))?;
     apply::print_warnings(&planned)?;
     Ok(if args.exit_code && planned.has_changes() { Code::Differs } else { Code::Done })
 }

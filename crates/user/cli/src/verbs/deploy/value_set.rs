@@ -104,9 +104,13 @@ async fn delete(client: &mut Client, keys: &[ValueSetKey]) -> Result<(), Failure
 async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code, Failure> {
     let values = new_values(&key, &args)?;
     let values = Some(v1::value_set_declaration::Values { values });
-    let declaration =
+    let mut declaration =
         v1::ValueSetDeclaration { set: Some((&key).into()), values, merge: true, ..Default::default() };
     let client = &mut connect(global).await?;
+    if args.variables {
+        levels::require_level(client, model::FeatureLevel::VARIABLES, "--variables").await?;
+        declaration.annotations.insert(model::ValueSet::VARIABLES.to_owned(), "true".to_owned());
+    }
     let request = v1::ApplyRequest { value_sets: vec![declaration], brief: false, ..Default::default() };
     let response = client.apply(request).await?.into_inner();
     let result = response.value_sets.first().ok_or_else(|| levels::unsupported(levels::VALUE_SETS))?;
@@ -131,6 +135,9 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
             set.qualified_name()
         )));
     }
+    if args.variables && set.kind == ValueSetKind::Config {
+        return Err(Failure::new("the variables of a project are a secret").help("use `wharf secret set`"));
+    }
     let mut values = BTreeMap::new();
     if let Some(folder) = &args.folder {
         let files = value_folder::read(folder).map_err(|reason| {
@@ -148,6 +155,9 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
         let file = std::fs::File::open(path).or_cannot("read", path)?;
         values.insert(key.clone(), read_limited(file, MAX_SET_BYTES).or_cannot("read", path)?.into());
     }
+    if values.is_empty() && args.variables && args.key.is_none() {
+        return read_env_file(Path::new("-"));
+    }
     if values.is_empty() && args.folder.is_none() {
         let key = args.key.clone().unwrap_or_else(|| UNNAMED.to_owned());
         values.insert(key, read_standard_input(set)?);
@@ -156,8 +166,11 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
 }
 
 fn read_env_file(path: &Path) -> Result<BTreeMap<String, Bytes>, Failure> {
-    let file = std::fs::File::open(path).or_cannot("read", path)?;
-    let bytes = read_limited(file, MAX_SET_BYTES).or_cannot("read", path)?;
+    let (path, bytes) = match path == Path::new("-") {
+        true => (Path::new("standard input"), read_limited(std::io::stdin(), MAX_SET_BYTES)),
+        false => (path, std::fs::File::open(path).and_then(|file| read_limited(file, MAX_SET_BYTES))),
+    };
+    let bytes = bytes.or_cannot("read", path)?;
     let values = env_file::parse(bytes, &|name| std::env::var(name).ok()).and_then(EnvFile::into_values);
     let values = values.map_err(|error| {
         Failure::new(format!("cannot read {}", path.display())).because(error.to_string()).help(error.help())
@@ -204,7 +217,12 @@ async fn values(client: &mut Client, key: &ValueSetKey) -> Result<BTreeMap<Strin
         ValueSetKind::Config => Ok(found.status.values),
         ValueSetKind::Secret => {
             let (namespace, name) = (key.namespace.to_string(), key.name.to_string());
-            Ok(client.read_secret(v1::ReadSecretRequest { namespace, name }).await?.into_inner().values)
+            let as_variables = value_sets::set(&found.status)?.has_variables();
+            Ok(client
+                .read_secret(v1::ReadSecretRequest { namespace, name, as_variables })
+                .await?
+                .into_inner()
+                .values)
         }
     }
 }

@@ -29,7 +29,8 @@ pub(super) fn run(global: &Global, args: Config) -> Result<Code, Failure> {
     if global.quiet {
         return convert::check(global, &args.project).map(|_| Code::Done);
     }
-    let project = manifests::load_project(&args.project, &args.named.named)?;
+    let mut project = manifests::load_project(&args.project, &args.named.named)?;
+    project.mask();
     let mut document = project.canonical();
     select(&mut document, &args)?;
     let names =
