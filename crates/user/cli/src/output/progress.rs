@@ -19,6 +19,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval of messages about a transfer without a terminal.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The time for which a step of a deploy is ordinary. A new replica often fails its first checks.
+const ORDINARY: Duration = Duration::from_secs(10);
+
 /// The frames of the spinner.
 const FRAMES: [char; 6] = ['⠋', '⠙', '⠸', '⠴', '⠦', '⠇'];
 
@@ -33,6 +36,8 @@ pub struct Progress {
     frame: usize,
     /// The time of the next line about a transfer, which replaces the log of changes.
     transfer_due: Option<Instant>,
+    /// The time for which a step has to last before a log gets it.
+    patience: Duration,
 }
 
 impl Progress {
@@ -48,6 +53,7 @@ impl Progress {
             began: Instant::now(),
             frame: 0,
             transfer_due: None,
+            patience: Duration::ZERO,
         }
     }
 
@@ -59,8 +65,22 @@ impl Progress {
         progress
     }
 
+    /// Leaves the steps that pass quickly out of a log.
+    pub fn omit_brief_steps(&mut self) {
+        self.patience = ORDINARY;
+    }
+
     /// Updates one operation. Without a terminal, only news is printed.
     pub fn show(&mut self, name: &str, step: &Step) {
+        self.show_after(self.patience, name, step);
+    }
+
+    /// Like [`Progress::show`], for a step that matters even if it is brief.
+    pub fn show_at_once(&mut self, name: &str, step: &Step) {
+        self.show_after(Duration::ZERO, name, step);
+    }
+
+    fn show_after(&mut self, patience: Duration, name: &str, step: &Step) {
         let before = self.open.insert(name.to_owned(), step.clone());
         if self.live.is_some() {
             if before.as_ref() != Some(step) {
@@ -71,7 +91,11 @@ impl Progress {
                 *due = Instant::now() + TRANSFER_INTERVAL;
                 eprint(&format!("{name}: {}\n", step.text()));
             }
-        } else if self.printed.entry(name.to_owned()).or_default().should_print(step, Instant::now()) {
+        } else if self.printed.entry(name.to_owned()).or_default().should_print(
+            step,
+            patience,
+            Instant::now(),
+        ) {
             say(one_line(&format!("{name}: {}", step.text())));
         }
     }
@@ -151,17 +175,24 @@ struct Printed {
     headline: String,
     /// The details that were printed with this headline, without their numbers.
     details: BTreeSet<String>,
+    /// The present detail without its numbers, and since when it lasts.
+    present: Option<(String, Instant)>,
+    /// The time of the last line, or else of the first step.
     last: Option<Instant>,
 }
 
 impl Printed {
-    fn should_print(&mut self, step: &Step, now: Instant) -> bool {
+    fn should_print(&mut self, step: &Step, patience: Duration, now: Instant) -> bool {
         if step.headline != self.headline {
             self.headline.clone_from(&step.headline);
             self.details.clear();
+            self.present = None;
         }
-        let is_new = self.details.insert(without_numbers(step.detail.as_deref().unwrap_or_default()));
-        let is_keepalive_due = self.last.is_some_and(|last| now.duration_since(last) >= KEEPALIVE_INTERVAL);
+        let detail = without_numbers(step.detail.as_deref().unwrap_or_default());
+        self.present.take_if(|(present, _)| *present != detail);
+        let (_, since) = self.present.get_or_insert((detail.clone(), now));
+        let is_new = now.duration_since(*since) >= patience && self.details.insert(detail);
+        let is_keepalive_due = now.duration_since(*self.last.get_or_insert(now)) >= KEEPALIVE_INTERVAL;
         if is_new || is_keepalive_due {
             self.last = Some(now);
         }
@@ -187,8 +218,11 @@ mod tests {
         let start = Instant::now();
         let mut printed = Printed::default();
         let mut check = |headline, detail, after_secs, expected| {
-            let should_print =
-                printed.should_print(&step(headline, detail), start + Duration::from_secs(after_secs));
+            let should_print = printed.should_print(
+                &step(headline, detail),
+                Duration::ZERO,
+                start + Duration::from_secs(after_secs),
+            );
             assert_eq!(should_print, expected, "{headline} {detail} after {after_secs}s");
         };
         check("1/3 ready", "slot 1 starts", 0, true);
@@ -200,5 +234,19 @@ mod tests {
         check("2/3 ready", "slot 2 starts", 64, false);
         check("2/3 ready", "slot 2 starts", 65, true);
         check("2/3 ready", "slot 2 starts", 66, false);
+    }
+
+    #[test]
+    fn prints_only_lasting_steps_and_keepalives_for_a_deploy() {
+        let (start, mut printed) = (Instant::now(), Printed::default());
+        let seconds = (0..100).filter(|second| {
+            let headline = if *second < 20 { "slow".to_owned() } else { format!("{} ready", second / 5) };
+            printed.should_print(
+                &Step { headline, detail: None },
+                ORDINARY,
+                start + Duration::from_secs(*second),
+            )
+        });
+        assert_eq!(Vec::from_iter(seconds), [10, 70]);
     }
 }

@@ -116,8 +116,11 @@ impl Driver {
             _ if self.left.is_zero() => (Outcome::DeadlinePassed, overdue()),
             open => {
                 if let Some(Verdict::Open(step, doubt)) = open {
+                    match doubt.as_ref().is_some_and(|doubt| doubt.outcome != Outcome::Done) {
+                        true => self.progress.show_at_once(name, &step),
+                        false => self.progress.show(name, &step),
+                    }
                     self.doubted_since.extend(doubt.map(|_| (name.to_owned(), since)));
-                    self.progress.show(name, &step);
                 }
                 self.has_open = true;
                 return None;

@@ -99,7 +99,13 @@ pub async fn follow(
         return Ok(Code::Done);
     }
     let query = StatusQuery::named(targets.iter().map(WaitTarget::service)).with_events(exits::EVENT_LIMIT);
-    let released = if let Scope::Release(released) = &scope { released.clone() } else { Released::default() };
+    let released = match &scope {
+        Scope::Release(released) => {
+            driver.progress.omit_brief_steps();
+            released.clone()
+        }
+        Scope::Replicas | Scope::Routes => Released::default(),
+    };
     let mut watch =
         StatusWatch::after_change(client, &StatusQuery { releases_from: released.atomic, ..query });
     let mut open: BTreeMap<_, _> = targets.into_iter().map(|it| (it.service().to_string(), it)).collect();

@@ -74,6 +74,7 @@ pub async fn await_end(
     let (names, overdue) = ([format!("release {number}")], format!("has not ended yet; {continues}"));
     let watch = async |driver: &mut Driver| driver.watch(client, query, &names, &overdue, judge).await;
     let mut driver = Driver::new(Progress::new(), timeout.saturating_add(DEADLINE_MARGIN));
+    driver.progress.omit_brief_steps();
     let code = driver.until_ctrl_c(continues, watch).await.map_err(|failure| failure.help(continues))?;
     Ok((code, last.filter(|release| release.state == ReleaseState::Succeeded)))
 }
