@@ -5,6 +5,7 @@
 pub mod builds;
 pub mod commits;
 pub mod owners;
+pub mod services;
 pub mod variables;
 
 pub mod dockerfile;

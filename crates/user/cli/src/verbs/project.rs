@@ -4,6 +4,7 @@
 //! Commands that deploy read the files. All others need only the namespace, and use the files for names if there are any.
 
 mod down;
+mod treatments;
 mod up;
 
 mod attached;

@@ -4,46 +4,33 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use client::{
     Client,
-    deploy::needs,
     levels::{server_level, unsupported},
-    status::ServiceView,
 };
-use deploy_planner::builds::Wanted;
-use model::{
-    Declaration, FeatureLevel, ImageRef, Mode as Kind, ObjectKey, RestartWhen, ServiceDeclaration,
-    ServiceKey, ServiceSpec, Trigger,
-};
+pub(super) use deploy_planner::services::Dialect;
+use deploy_planner::{builds::Wanted, services::Treatment};
+use model::{FeatureLevel, Mode as Kind, RestartWhen, ServiceKey, ServiceSpec};
 
-use super::{Mode, Project, attached, containers, down, lifecycle::Containers, local_images};
+use super::{Mode, Project, attached, down, lifecycle::Containers, local_images, treatments::Treatments};
 use crate::{
     args::{
         self, Global, ProjectFiles, Pull, Waiting,
-        compose::{self as grammar, Creation, Services, State, Timeout},
+        compose::{self as grammar, Creation, Services, Timeout},
         target::Target,
     },
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, Dependencies, Input, projects},
-    output::{eprint, say},
+    output::say,
     verbs::{
         confirm::confirm_deletion,
         deploy::{
-            apply::{self, Deployed, Ownership, warn_of},
+            apply::{self, Deployed, Ownership},
             scale,
         },
     },
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-/// The defaults of a deploy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
-    /// Builds all images, runs an unchanged script only if it is named, and waits for readiness.
-    Wharf,
-    /// Builds missing images, runs all scripts, and waits for the readiness of new services only with `--wait`.
-    Compose,
-}
 
 pub(super) async fn run(
     global: &Global,
@@ -117,11 +104,21 @@ pub(super) async fn deploy(
 ) -> Result<Code, Failure> {
     let deployed = Deployed::read(client, &input.projects).await?;
     let is_supported = server_level(client).await? >= FeatureLevel::COMPOSE_SEMANTICS;
-    let choice = Choice::of(&input, args, dialect, &deployed, is_supported);
-    if !is_supported && (args.no_start || !choice.replaced.is_empty()) {
+    let treatments = Treatments::of(&input, args, dialect, &deployed, is_supported);
+    if !is_supported && (args.no_start || !treatments.with(&[Treatment::Replace]).is_empty()) {
         return Err(unsupported("--force-recreate and --no-start").into());
     }
-    choice.adapt(&mut input, args, &deployed);
+    treatments.adapt(&mut input, args, &deployed);
+    let renewed = treatments.with(&[Treatment::Renew]);
+    let started = treatments.with(&[Treatment::ApplyAndStart, Treatment::KeepAndStart]);
+    input.started_later.clone_from(&started);
+    if dialect == Dialect::Compose {
+        input.wanted_builds = if args.creation.build { Wanted::All } else { Wanted::Missing };
+        if !args.wait && !args.atomic {
+            let selected = BTreeSet::from_iter(input.manifests.services().map(|service| service.key.clone()));
+            input.only_started = &selected - &awaited_until_healthy(&input);
+        }
+    }
     if let Some(service) =
         input.manifests.services().find(|service| service.stays_stopped && service.spec.begins_with_run())
     {
@@ -141,25 +138,14 @@ pub(super) async fn deploy(
         Ownership { prune, is_atomic: args.atomic, refuses_older: args.refuse_older, ..Ownership::default() };
     if mode == Mode::DryRun {
         orphans.iter().for_each(|key| say(format_args!("would delete service {key}")));
-        choice.renewed.iter().for_each(|key| {
+        renewed.iter().for_each(|key| {
             say(format_args!("would delete service {key} with its anonymous volumes, and create it again"))
         });
         return apply::dry_run(client, input, &ownership).await;
     }
     let namespace = input.namespace.clone();
-    if !choice.renewed.is_empty() {
-        confirm_deletion(input.consent, "the anonymous volumes of", &choice.renewed)?;
-        // Refusals and builds come before the deletion.
-        let mut prepared = input.clone();
-        apply::prepare(client, &mut prepared, &ownership).await?;
-        for (reference, digest) in prepared.manifests.services().flat_map(|service| &service.built) {
-            input.use_built(&namespace, reference, digest);
-        }
-        // All questions are answered.
-        input.consent.yes = true;
-        input.skip_builds();
-        apply::preview(client, input.clone(), &ownership).await?;
-        down::delete_with_anonymous_volumes(client, &namespace, &choice.renewed).await?;
+    if !renewed.is_empty() {
+        renew(client, &mut input, &ownership, &renewed).await?;
     }
     let foreign_images = &input.images() - &input.buildable;
     let seconds = args.wait_timeout.filter(|seconds| *seconds > 0).map(Duration::from_secs);
@@ -174,7 +160,7 @@ pub(super) async fn deploy(
             local_images::warn_of_others(client, &namespace, &foreign_images).await?;
         }
     }
-    if !code.is_deployed() || choice.started.is_empty() || args.no_start {
+    if !code.is_deployed() || started.is_empty() || args.no_start {
         return Ok(code);
     }
     let mut containers = Containers::read(client, [&namespace]).await?;
@@ -182,140 +168,35 @@ pub(super) async fn deploy(
     // A new revision has run already.
     let is_same =
         |key: &ServiceKey| containers.revision(key) == deployed.service(key).map(|service| service.revision);
-    let started = choice.started.into_iter().filter(is_same).collect();
+    let started = started.into_iter().filter(is_same).collect();
     let code = code.worse(containers.start(&started).await?);
     Ok(if args.wait && code.is_deployed() {
-        code.worse(containers.await_health(&started & &choice.kept).await?)
+        code.worse(containers.await_health(&started & &treatments.with(&[Treatment::KeepAndStart])).await?)
     } else {
         code
     })
 }
 
-/// The treatment of the selected services that exist already, where it differs from a plain apply.
-#[derive(Debug)]
-struct Choice {
-    dialect: Dialect,
-    /// They get a new revision, even if they are unchanged.
-    replaced: BTreeSet<ServiceKey>,
-    /// They are deleted first, with their anonymous volumes.
-    renewed: BTreeSet<ServiceKey>,
-    /// They keep their revision.
-    kept: BTreeSet<ServiceKey>,
-    /// Their containers are started after the apply, unless it has replaced them.
-    started: BTreeSet<ServiceKey>,
-}
-
-impl Choice {
-    fn of(input: &Input, args: &args::Up, dialect: Dialect, deployed: &Deployed, can_rerun: bool) -> Choice {
-        let (replaced, renewed, kept, started) = Default::default();
-        let mut choice = Choice { dialect, replaced, renewed, kept, started };
-        let named = &args.services.named;
-        for found in input.manifests.services().filter_map(|service| deployed.view(&service.key)) {
-            let (key, spec) = (&found.service.key, &found.service.spec);
-            let is_named = named.iter().any(|target| target.key(&input.namespace) == *key);
-            let is_forced = match is_named || named.is_empty() {
-                true => args.creation.force_recreate || args.renew_anon_volumes,
-                false => args.always_recreate_deps,
-            };
-            let runs_again =
-                !args.no_start && has_run_to_its_end(found) && (is_named || dialect == Dialect::Compose);
-            if runs_again && !can_rerun {
-                warn_of(&[format!(
-                    "the servers are of an earlier version, so {key} runs again only if it has changed"
-                )]);
-            }
-            let runs_again = runs_again && can_rerun;
-            if args.creation.no_recreate {
-                choice.kept.insert(key.clone());
-                choice.started.extend((runs_again || found.service.halt().is_some()).then(|| key.clone()));
-            } else if is_forced
-                && args.renew_anon_volumes
-                && !down::renewable_volumes(&found.service).is_empty()
-            {
-                choice.renewed.insert(key.clone());
-            } else if is_forced || runs_again && spec.is_job() {
-                // The services that depend on a job wait for the run of its rollout.
-                choice.replaced.insert(key.clone());
-            } else if runs_again {
-                choice.started.insert(key.clone());
-            }
-        }
-        choice
+/// Deletes services with their anonymous volumes, once nothing else can prevent their deploy.
+async fn renew(
+    client: &mut Client,
+    input: &mut Input,
+    ownership: &Ownership,
+    renewed: &BTreeSet<ServiceKey>,
+) -> Result<(), Failure> {
+    let namespace = input.namespace.clone();
+    confirm_deletion(input.consent, "the anonymous volumes of", renewed)?;
+    let mut prepared = input.clone();
+    apply::prepare(client, &mut prepared, ownership).await?;
+    for (reference, digest) in prepared.manifests.services().flat_map(|service| &service.built) {
+        input.use_built(&namespace, reference, digest);
     }
-
-    fn adapt(&self, input: &mut Input, args: &args::Up, deployed: &Deployed) {
-        let selected = BTreeSet::from_iter(input.manifests.services().map(|service| service.key.clone()));
-        for (_, service) in input.translated_mut() {
-            let before = deployed.service(&service.key);
-            service.replaces =
-                before.filter(|_| self.replaced.contains(&service.key)).map(|before| before.revision);
-            let scaled = before
-                .map(|before| before.spec.replicas)
-                .filter(|number| service.keep_replicas && *number > 1);
-            if let Some(number) = scaled.filter(|_| self.dialect == Dialect::Compose) {
-                let name = &service.key.name;
-                eprint(&format!(
-                    "note: {name} keeps its {number} replicas; `--scale {name}=1` returns to one\n"
-                ));
-            }
-            service.stays_stopped = args.no_start;
-            if args.no_deps {
-                omit_idle_dependencies(service, &selected, deployed);
-            }
-            let grace = args.timeout.and_then(Timeout::of_stop);
-            if let Some(own) = before
-                .map(|before| before.spec.template.stop_grace)
-                .filter(|own| grace.is_some_and(|grace| grace != *own))
-            {
-                warn_of(&[format!(
-                    "if {} is replaced, it has {own} to stop: rollouts use `stop_grace_period`",
-                    service.key
-                )]);
-            }
-        }
-        input.started_later.clone_from(&self.started);
-        self.keep(input, deployed);
-        if self.dialect == Dialect::Compose {
-            input.wanted_builds = if args.creation.build { Wanted::All } else { Wanted::Missing };
-            if !args.wait && !args.atomic {
-                input.only_started = &selected - &awaited_until_healthy(input);
-            }
-        }
-    }
-
-    /// Leaves the kept services and their values out, except for a new number of replicas.
-    fn keep(&self, input: &mut Input, deployed: &Deployed) {
-        let kept = Vec::from_iter(self.kept.iter().filter_map(|key| deployed.service(key)));
-        let mut left_out =
-            BTreeSet::from_iter(kept.iter().flat_map(|service| needs(&service.key, &service.spec)));
-        left_out.retain(|key| key.as_service().is_none());
-        for (_, service) in input.translated_mut() {
-            let Some(before) = kept.iter().find(|before| before.key == service.key) else { continue };
-            let replicas =
-                if service.keep_replicas { before.spec.replicas.max(1) } else { service.spec.replicas };
-            if before.spec.mode != Kind::Replicated || replicas == before.spec.replicas {
-                left_out.insert(ObjectKey::Service(service.key.clone()));
-            }
-            if replicas > before.spec.replicas && before.spec.mode == Kind::Replicated {
-                eprint(&format!(
-                    "note: with --no-recreate, new replicas of {} also get its deployed image and settings\n",
-                    service.key.name
-                ));
-            }
-            service.spec = ServiceSpec { replicas, ..before.spec.to_inner() };
-            // A declaration has only the names of images. The amendment keeps their digests.
-            for image in service.spec.template.containers_mut().flat_map(|container| container.images_mut()) {
-                *image = ImageRef::named(image.reference.clone());
-            }
-            (service.keep_replicas, service.amendment) = (false, Some(Default::default()));
-        }
-        input.manifests.objects.retain(|object: &Declaration| !left_out.contains(&object.key()));
-        let created = input.manifests.services().filter(|service| !self.kept.contains(&service.key));
-        let used = Vec::from_iter(
-            created.flat_map(|service| service.spec.template.images()).map(|image| image.reference.clone()),
-        );
-        input.retain_builds(|build| kept.is_empty() || used.contains(&build.image));
-    }
+    // All questions are answered.
+    input.consent.yes = true;
+    input.skip_builds();
+    apply::preview(client, input.clone(), ownership).await?;
+    down::delete_with_anonymous_volumes(client, &namespace, renewed).await?;
+    Ok(())
 }
 
 /// Returns the services whose health is a condition of others. The wait has to show their failing checks.
@@ -329,36 +210,6 @@ pub(super) fn required_health(key: &ServiceKey, spec: &ServiceSpec) -> impl Iter
         !spec.depends_on_start.contains(name) && !spec.depends_on_optional.contains(name)
     };
     spec.depends_on.iter().filter(is_required).map(|name| ServiceKey { name: name.clone(), ..key.clone() })
-}
-
-/// Whether a service is a script or a job of deploys, and its program has ended.
-fn has_run_to_its_end(found: &ServiceView) -> bool {
-    let is_for_deploys = found.service.spec.mode.as_job().is_none_or(|job| job.trigger == Trigger::Change);
-    let has_exited = containers::of(found).iter().any(|container| container.state == State::Exited);
-    let was_only_stopped = found.service.instruction.stops() && found.service.spent_slots().is_empty();
-    is_for_deploys && has_exited && containers::has_ended(found) && !was_only_stopped
-}
-
-/// Removes the dependencies that `--no-deps` leaves out and that are not deployed, because the rollout would wait for them.
-fn omit_idle_dependencies(
-    service: &mut ServiceDeclaration,
-    selected: &BTreeSet<ServiceKey>,
-    deployed: &Deployed,
-) {
-    let is_met = |name: &model::Name| {
-        let key = ServiceKey { namespace: service.key.namespace.clone(), name: name.clone() };
-        let is_settled = |found: &ServiceView| {
-            matches!(found.service.rollout.phase, model::RolloutPhase::Completed { .. })
-        };
-        selected.contains(&key) || deployed.view(&key).is_some_and(is_settled)
-    };
-    for name in service.spec.depends_on.iter().filter(|name| !is_met(name)) {
-        eprint(&format!("note: {} starts without {name}, on which it depends\n", service.key.name));
-    }
-    let spec = &mut service.spec;
-    for names in [&mut spec.depends_on, &mut spec.depends_on_start, &mut spec.depends_on_optional] {
-        names.retain(is_met);
-    }
 }
 
 /// Like Docker, deploys the named services with their new numbers. Other spellings are those of `wharf scale`.
