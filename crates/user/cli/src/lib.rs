@@ -49,12 +49,12 @@ pub use crate::{
         ports::PortConflict,
         print,
         progress::{Progress, Step},
-        report, report_wait, say,
+        report, report_wait, say, warn_of,
     },
     signals::Signals,
     verbs::{
         administration::{hosts::steps, ui::serve_in_background as serve_dashboard},
-        deploy::{apply::warn_of, dev::make_healthy},
+        deploy::dev::make_healthy,
     },
 };
 

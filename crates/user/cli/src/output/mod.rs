@@ -36,6 +36,7 @@ use std::{
 
 use anstream::AutoStream;
 pub use client::clock;
+use owo_colors::OwoColorize as _;
 
 use crate::exit::Failure;
 use terminal::harmless;
@@ -106,6 +107,12 @@ pub fn report_wait(line: &str) {
 pub fn report(text: &str) {
     let mut out = anstream::stderr().lock();
     let _ = out.write_all(harmless(&masks::masked(text)).as_bytes()).and_then(|()| out.flush());
+}
+
+pub fn warn_of<T: std::fmt::Display>(warnings: &[T]) {
+    for warning in warnings {
+        report(&format!("{} {}\n", "warning:".yellow().bold(), client::text::one_line(&warning.to_string())));
+    }
 }
 
 /// Whether colours are printed on standard output.

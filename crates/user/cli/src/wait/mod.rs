@@ -29,7 +29,7 @@ use self::{exits::ExitReporter, runs::RunOutputs};
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
-    output::{progress::Progress, report},
+    output::{progress::Progress, report, warn_of},
 };
 
 /// The last part of a service that has to work for a wait to succeed.
@@ -131,7 +131,7 @@ pub async fn follow(
         return Ok(driver.worst());
     };
     outputs.warn_of_gaps();
-    crate::verbs::deploy::apply::warn_of(&released.warnings(&answer));
+    warn_of(&released.warnings(&answer));
     match driver.worst().is_deployed() {
         true => report(&rollouts::warnings(&answer)),
         false => {

@@ -18,8 +18,7 @@ use crate::{
     args::{AddZone, ConfigureProxy, Output, Proxy, ProxyDns, ProxySetting},
     credentials::key_files::read_text,
     exit::{Code, Failure},
-    output::{eprint, print, table::Table},
-    verbs::deploy::apply::warn_of,
+    output::{eprint, print, table::Table, warn_of},
 };
 
 pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {

@@ -22,8 +22,7 @@ use crate::{
     args::{ForwardedPort, Global, PortForward},
     exit::{Code, Failure, OrFail as _},
     lookup,
-    output::{report, say},
-    verbs::deploy::apply::warn_of,
+    output::{report, say, warn_of},
 };
 
 /// An unused port refuses a connection at once. A published one can hold it until a replica is ready.

@@ -30,9 +30,8 @@ use crate::{
     connect::connect,
     exit::{Failure, OrFail as _},
     lookup,
-    output::report,
+    output::{report, warn_of},
     signals::{self, Endings},
-    verbs::deploy::apply,
 };
 
 /// How long the removal of a run may delay the exit.
@@ -174,7 +173,7 @@ pub(crate) fn warn_of_own_volumes(key: &ServiceKey, spec: &ServiceSpec) {
             && !is_anonymous(name)
             && !mount.is_unwritten()
         {
-            apply::warn_of(&[format!(
+            warn_of(&[format!(
                 "the command runs without the volume {name}, and its files in {target} are lost; mount it with \
                  `shared: true` in {key}, or read it with `wharf volume cp`"
             )]);

@@ -14,8 +14,7 @@ use crate::{
         hidden_input,
     },
     exit::{Code, Failure, OrFail as _},
-    output::say,
-    verbs::deploy::apply::warn_of,
+    output::{say, warn_of},
 };
 
 /// The limit of servers.

@@ -14,13 +14,7 @@ mod projects;
 mod running_mounts;
 mod sharing;
 
-use std::fmt::Display;
-
-use client::{
-    Client,
-    deploy::Deployment,
-    text::{lines, one_line},
-};
+use client::{Client, deploy::Deployment, text::lines};
 pub use client::{
     amend::Expected,
     deploy::{ANNOTATION, Ownership},
@@ -37,7 +31,7 @@ use crate::{
     output::{
         eprint,
         plan::{self, Detail},
-        ports, report, say,
+        ports, say, warn_of,
     },
     wait::WaitTarget,
 };
@@ -113,12 +107,6 @@ pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deploym
 impl From<&ManifestFiles> for Ownership {
     fn from(args: &ManifestFiles) -> Ownership {
         Ownership { prune: args.prune, application: args.application.clone(), ..Ownership::default() }
-    }
-}
-
-pub fn warn_of<T: Display>(obstacles: &[T]) {
-    for obstacle in obstacles {
-        report(&format!("{} {}\n", "warning:".yellow().bold(), one_line(&obstacle.to_string())));
     }
 }
 

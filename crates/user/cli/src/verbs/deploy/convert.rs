@@ -5,12 +5,12 @@ use manifest::{DeclaredValues, Form};
 use model::{Declaration, Kind, Mode, ServiceDeclaration, ValueSetDeclaration};
 use serde_json::Value as Json;
 
-use super::apply::{local_data, warn_of};
+use super::apply::local_data;
 use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
     manifests::{self, Input},
-    output::{eprint, masks::masked, print},
+    output::{eprint, masks::masked, print, warn_of},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.

@@ -25,7 +25,7 @@ use crate::{
     exit::{Code, Failure},
     lookup::{self, Named},
     manifests::{self, subfolders},
-    output::{plan::noun, say},
+    output::{plan::noun, say, warn_of},
     wait::{self, WaitTarget},
 };
 
@@ -38,7 +38,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     if !input.projects.is_empty() {
         let deployed = apply::Deployed::read(&mut connect(global).await?, &input.projects).await?;
         for project in &input.projects {
-            apply::warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
+            warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
         }
     }
     delete(global, args, input.manifests).await

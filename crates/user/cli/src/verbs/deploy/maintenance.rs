@@ -6,12 +6,11 @@ use client::{
 };
 use proto::v1;
 
-use super::apply::warn_of;
 use crate::{
     args::{Global, Maintenance},
     exit::{Code, Failure},
     lookup,
-    output::say,
+    output::{say, warn_of},
 };
 
 pub async fn run(client: &mut Client, global: &Global, verb: Maintenance) -> Result<Code, Failure> {

@@ -7,11 +7,10 @@ use std::{collections::BTreeSet, sync::Mutex};
 use client::{Client, Consistency, namespaces};
 use model::{Name, NamespacePattern, Scope};
 
-use super::apply::warn_of;
 use crate::{
     args::Global,
     connect::connect_now,
-    output::{is_quiet, report},
+    output::{is_quiet, report, warn_of},
 };
 
 /// States which of the namespaces expire, once in each run of the program.

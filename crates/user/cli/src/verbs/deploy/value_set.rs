@@ -19,14 +19,13 @@ use proto::v1;
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::apply;
 use crate::{
     args::{Global, Selector, SetValues, ValueSet, target::Target},
     connect::connect,
     credentials::hidden_input,
     exit::{Code, Failure, OrFail as _},
     manifests::{read_limited, value_folder},
-    output::{eprint, notices, plan, print, print_raw, say},
+    output::{eprint, notices, plan, print, print_raw, say, warn_of},
     verbs::inspect::get,
     wait,
 };
@@ -119,7 +118,7 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     for result in response.affected {
         let change = ServiceChange::read(result, None)?;
         say(plan::done(&change));
-        apply::warn_of(&change.result.value_warnings);
+        warn_of(&change.result.value_warnings);
         eprint(&notices::pause_ended(&change.key, change.result.paused_revision));
         targets.push(change.target());
     }

@@ -21,8 +21,7 @@ use crate::{
     },
     exit::{Code, Failure},
     lookup::{self, Named},
-    output::{clock::Clock, describe, eprint, notices, print},
-    verbs::deploy::apply::warn_of,
+    output::{clock::Clock, describe, eprint, notices, print, warn_of},
 };
 
 /// The maximum number of events to show.

@@ -29,7 +29,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure, OrFail as _},
     manifests::{self, Dependencies, Input, projects},
-    output::{plan::kept_volume, report, say},
+    output::{plan::kept_volume, report, say, warn_of},
     verbs::{
         confirm::confirm_deletion,
         data::{
@@ -135,12 +135,12 @@ impl Removal {
         let deployed = Deployed::read(client, &input.projects).await?;
         let mut removal = Removal::default();
         for project in &input.projects {
-            apply::warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
+            warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
             removal.volumes.extend(own_volumes(project, &deployed));
             for orphan in deployed.orphans(project) {
                 match args.remove_orphans {
                     true => drop(removal.services.insert(orphan.key.clone())),
-                    false => apply::warn_of(&[apply::orphan_warning(&orphan.key)]),
+                    false => warn_of(&[apply::orphan_warning(&orphan.key)]),
                 }
             }
             // Earlier releases have declared services of inactive profiles without replicas for `compose run`.
@@ -206,7 +206,7 @@ impl Removal {
         {
             let Some(origin) = Origin::of(service).filter(|origin| Some(&origin.project) == name.as_ref())
             else {
-                apply::warn_of(&[format!(
+                warn_of(&[format!(
                     "{} stays, because it is not known to be part of the project",
                     service.key
                 )]);
@@ -295,12 +295,12 @@ async fn stopped_for<T>(
         Ok(_) => deletion.await,
         Err(failure) if has_hooks => Err(failure),
         Err(failure) => {
-            apply::warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
+            warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
             deletion.await
         }
     };
     if deleted.is_err() && containers.resume(keys).await.is_err() {
-        apply::warn_of(&["services may be stopped; `wharf compose start` starts them"]);
+        warn_of(&["services may be stopped; `wharf compose start` starts them"]);
     }
     deleted
 }
@@ -345,7 +345,7 @@ pub(super) fn renewable_volumes(service: &Service) -> Vec<&Name> {
     let anonymous =
         Vec::from_iter(service.spec.template.volumes().into_iter().filter(|name| is_anonymous(name)));
     if service.spec.has_members() && !anonymous.is_empty() {
-        apply::warn_of(&[format!(
+        warn_of(&[format!(
             "{} keeps its anonymous volumes, because its members cannot start without them; `down -v` deletes all its data",
             service.key
         )]);

@@ -11,12 +11,9 @@ use crate::{
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
-        print, say,
+        print, say, warn_of,
     },
-    verbs::{
-        deploy::apply::warn_of,
-        inspect::{events, logs},
-    },
+    verbs::inspect::{events, logs},
 };
 
 /// The most events that a server returns.

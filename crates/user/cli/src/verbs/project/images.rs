@@ -14,10 +14,10 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, Dependencies, Input},
-    output::say,
+    output::{say, warn_of},
     verbs::{
         data::image::{self, build},
-        deploy::apply::{Deployed, warn_of},
+        deploy::apply::Deployed,
     },
 };
 

@@ -26,11 +26,8 @@ use crate::{
     },
     exit::{Code, Failure},
     lookup,
-    output::{eprint, plan::folder_data, progress::Progress, say},
-    verbs::{
-        containers::job,
-        deploy::{apply::warn_of, rollout},
-    },
+    output::{eprint, plan::folder_data, progress::Progress, say, warn_of},
+    verbs::{containers::job, deploy::rollout},
     wait::{self, Driver, WaitTarget},
 };
 

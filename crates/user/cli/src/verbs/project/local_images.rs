@@ -13,7 +13,7 @@ use model::{ImageRef, Name, PulledImage, Timestamp};
 use serde::Deserialize;
 use tokio::{process::Command, time::timeout};
 
-use crate::{exit::Failure, verbs::deploy::apply::warn_of};
+use crate::{exit::Failure, output::warn_of};
 
 /// An engine that hangs must not hold up a deploy.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);

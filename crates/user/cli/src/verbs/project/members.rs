@@ -2,7 +2,7 @@
 
 use model::{Name, ServiceSpec};
 
-use crate::{args::target::Target, exit::Failure, verbs::deploy::apply::warn_of};
+use crate::{args::target::Target, exit::Failure, output::warn_of};
 
 /// The consequence of a command for the containers that it does not name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

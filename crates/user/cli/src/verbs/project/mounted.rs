@@ -19,10 +19,8 @@ use crate::{
     args::target::Target,
     exit::{Failure, OrFail as _},
     manifests::{self, Dependencies, Input},
-    verbs::{
-        containers::cp::Container,
-        deploy::apply::{local_data::shown, warn_of},
-    },
+    output::warn_of,
+    verbs::{containers::cp::Container, deploy::apply::local_data::shown},
 };
 
 /// Warns about mounts whose local files have changed since the deploy. Refuses a command that names such a file, because

@@ -39,7 +39,7 @@ use crate::{
     connect::connect,
     exit::{Failure, OrFail as _},
     manifests::{self, Dependencies, Input},
-    output::{be_quiet, print, report},
+    output::{be_quiet, print, report, warn_of},
     verbs::{
         containers::{
             exec, job,
@@ -76,9 +76,7 @@ pub(super) async fn run(
         if args.streams.detach || !args.volumes.is_empty() {
             return Err(unsupported("`wharf compose run` with -d or -v").into());
         }
-        apply::warn_of(&[
-            "the servers are of an earlier version, so the command has the deployed image and files",
-        ]);
+        warn_of(&["the servers are of an earlier version, so the command has the deployed image and files"]);
         return run::attach(
             client,
             Attached {
@@ -103,7 +101,7 @@ pub(super) async fn run(
         (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
     }
     let (ownership, warnings) = apply::prepare(client, &mut input, &Ownership::default()).await?;
-    apply::warn_of(&warnings);
+    warn_of(&warnings);
     if args.remove_orphans {
         let deployed = apply::Deployed::read(client, &input.projects).await?;
         let orphans = input.projects.iter().flat_map(|project| deployed.orphans(project));

@@ -13,8 +13,8 @@ use crate::{
         compose::{State, Timeout},
     },
     manifests::Input,
-    output::eprint,
-    verbs::deploy::apply::{Deployed, warn_of},
+    output::{eprint, warn_of},
+    verbs::deploy::apply::Deployed,
 };
 
 /// The treatment of each selected service that exists already.

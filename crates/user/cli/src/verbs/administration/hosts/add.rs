@@ -35,8 +35,7 @@ use crate::{
     connect,
     contexts::{Context, Contexts},
     exit::{Code, Failure},
-    output::say,
-    verbs::deploy::apply::warn_of,
+    output::{say, warn_of},
 };
 
 /// The most present hosts that are examined in search of further servers.

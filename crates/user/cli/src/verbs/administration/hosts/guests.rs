@@ -14,9 +14,7 @@ use super::{
     cluster::{Cluster, Members, portable},
     remote::Remote,
 };
-use crate::{
-    args::Global, connect, credentials::key_files::read_text, exit::Failure, verbs::deploy::apply::warn_of,
-};
+use crate::{args::Global, connect, credentials::key_files::read_text, exit::Failure, output::warn_of};
 
 /// The empty line ends a last line that lacks its line break.
 const AUTHORIZE: &str = r#"umask 77; read -r k; mkdir -p ~/.ssh; f=~/.ssh/authorized_keys; grep -qsxF "$k" "$f" || (echo; echo "$k") >>"$f" && echo added"#;

@@ -13,7 +13,8 @@ use proto::v1::exec_input::Input;
 
 use crate::{
     exit::{Failure, OrFail as _},
-    verbs::{containers::cp::Container, deploy::apply::warn_of},
+    output::warn_of,
+    verbs::containers::cp::Container,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]

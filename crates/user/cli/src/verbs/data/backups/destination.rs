@@ -11,8 +11,7 @@ use crate::{
     args::backups::Destination,
     credentials::key_files::read_text,
     exit::{Failure, OrFail as _},
-    output::{report, say},
-    verbs::deploy::apply::warn_of,
+    output::{report, say, warn_of},
 };
 
 /// `request` has the options, and lacks its change.

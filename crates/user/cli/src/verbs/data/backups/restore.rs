@@ -17,9 +17,9 @@ use crate::{
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
-        eprint, print,
+        eprint, print, warn_of,
     },
-    verbs::{confirm::confirm, deploy::apply::warn_of},
+    verbs::confirm::confirm,
     wait::{WaitTarget, for_replicas},
 };
 

@@ -13,10 +13,11 @@ use client::{
 use deploy_planner::commits::{Order, Relation, order};
 use model::{Commit, ServiceKey, Timestamp};
 
-use super::{Ownership, warn_of};
+use super::Ownership;
 use crate::{
     exit::{Code, Failure},
     manifests::Input,
+    output::warn_of,
     verbs::confirm::{confirm_danger, is_asked},
 };
 

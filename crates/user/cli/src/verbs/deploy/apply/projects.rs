@@ -22,13 +22,13 @@ use super::{
     origin::Origin,
     owners,
     running_mounts::{self, dropped_image_volumes},
-    sharing, warn_of,
+    sharing,
 };
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
     manifests::Input,
-    output::eprint,
+    output::{eprint, warn_of},
     verbs::data::image::build::{self, BuildPlan},
     wait::WaitTarget,
 };

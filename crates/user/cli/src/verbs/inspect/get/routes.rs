@@ -13,8 +13,7 @@ use super::{kinds::Lister, screen::Screen};
 use crate::{
     args::{Global, SelectedObjects, Stale, target::read_service},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, notices, print},
-    verbs::deploy::apply::warn_of,
+    output::{clock::Clock, eprint, notices, print, warn_of},
 };
 
 /// Servers do not announce changes of proxies, so `--watch` asks again at this interval.
