@@ -4,6 +4,7 @@
 
 pub mod builds;
 pub mod commits;
+pub mod order;
 pub mod owners;
 pub mod services;
 pub mod variables;

@@ -160,7 +160,7 @@ impl Removal {
             }
             named.iter_mut().for_each(|target| input.resolve_member(target));
             let keys = named.iter().map(|target| input.declared(target)).collect::<Result<_, _>>()?;
-            let keys = Containers::read(client, [&input.namespace]).await?.with_dependents(keys);
+            let keys = Containers::read(client, [&input.namespace]).await?.order.with_dependents(keys);
             let declared =
                 keys.into_iter().filter(|key| input.manifests.services().any(|service| service.key == *key));
             input.select(&Vec::from_iter(declared.map(|key| key.name.into())), Dependencies::Omitted)?;
@@ -198,8 +198,10 @@ impl Removal {
         let name = projects::given_name(&project.files);
         let named =
             project.select(&args.services.named).iter().map(|found| found.service.key.clone()).collect();
-        let keys =
-            Containers::read(&mut project.client, [&project.global.namespace]).await?.with_dependents(named);
+        let keys = Containers::read(&mut project.client, [&project.global.namespace])
+            .await?
+            .order
+            .with_dependents(named);
         let mut removal = Removal::default();
         for service in
             project.services.iter().map(|found| &found.service).filter(|service| keys.contains(&service.key))
@@ -278,7 +280,9 @@ async fn stopped_for<T>(
 ) -> Result<T, Failure> {
     let mut containers = Containers::read(&mut client, [namespace]).await?;
     let has_hooks = keys.iter().any(|key| containers.has_pre_stop(key));
-    if !has_hooks && grace.is_none() && keys.iter().all(|key| containers.dependencies(key).is_disjoint(keys))
+    if !has_hooks
+        && grace.is_none()
+        && keys.iter().all(|key| containers.order.dependencies(key).is_disjoint(keys))
     {
         return deletion.await;
     }

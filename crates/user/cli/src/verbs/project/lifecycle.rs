@@ -15,6 +15,8 @@ use client::{
     status::{ReplicaView, ServiceView},
     wait::instructions::{Goal, evaluate},
 };
+use deploy_planner::order::Graph;
+pub use deploy_planner::order::Keys;
 use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey, Slot};
 use proto::v1;
 
@@ -35,8 +37,6 @@ const SIGKILL: u8 = 9;
 
 /// The limit of `restart --wait`, as for rollouts.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-pub type Keys = BTreeSet<ServiceKey>;
 
 pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, Failure> {
     check_differences(&mut project, &verb).await?;
@@ -75,14 +75,14 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
         }
         Lifecycle::Start { wait, wait_timeout, .. } => {
             containers.limit((wait_timeout > 0).then(|| Duration::from_secs(wait_timeout.into())));
-            let chosen = containers.with_dependencies(chosen);
+            let chosen = containers.order.with_dependencies(chosen);
             match containers.start(&chosen).await? {
                 Code::Done if wait => containers.await_health(chosen).await?,
                 code => code,
             }
         }
         Lifecycle::Restart { no_deps, timeout, wait, .. } => {
-            let chosen = if no_deps { chosen } else { containers.with_followers(chosen) };
+            let chosen = if no_deps { chosen } else { containers.restart_order.with_dependents(chosen) };
             let code = restart(containers, &chosen, timeout, wait).await?;
             // These spellings are wharf's own, and so are their exit codes.
             if wait || matches!(timeout, Some(Timeout::Wait(_))) {
@@ -146,6 +146,8 @@ async fn restart(
 pub struct Containers<'a> {
     client: &'a mut Client,
     all: BTreeMap<ServiceKey, ServiceView>,
+    pub order: Graph,
+    restart_order: Graph,
     /// Whether the servers understand instructions.
     is_supported: bool,
     deadline: Option<Instant>,
@@ -165,7 +167,17 @@ impl<'a> Containers<'a> {
             all.extend(lasting.map(|found| (found.service.key.clone(), found)));
         }
         let is_supported = server_level(client).await? >= FeatureLevel::COMPOSE_SEMANTICS;
-        Ok(Containers { client, all, is_supported, deadline: None, replaced: BTreeMap::new() })
+        let services = || all.values().map(|found: &ServiceView| &found.service);
+        let (order, restart_order) = (Graph::of(services()), Graph::of_restarts(services()));
+        Ok(Containers {
+            client,
+            all,
+            order,
+            restart_order,
+            is_supported,
+            deadline: None,
+            replaced: BTreeMap::new(),
+        })
     }
 
     /// Limits all following waits together.
@@ -208,52 +220,11 @@ impl<'a> Containers<'a> {
         all.any(|container| !container.pre_stop.is_empty())
     }
 
-    pub fn dependencies(&self, key: &ServiceKey) -> Keys {
-        let known = self.all.get(key).into_iter().flat_map(|found| found.service.dependencies());
-        known.filter(|other| self.all.contains_key(other)).collect()
-    }
-
-    /// Returns the dependencies of a service that have `restart: true`.
-    fn restarts_with(&self, key: &ServiceKey) -> Keys {
-        let names = self.all[key].service.annotations.get(compose::RESTARTS_WITH).map_or("", String::as_str);
-        let is_listed = |other: &ServiceKey| names.split(',').any(|name| name == other.name.as_str());
-        self.dependencies(key).into_iter().filter(is_listed).collect()
-    }
-
-    pub fn with_dependencies(&self, chosen: Keys) -> Keys {
-        closure(chosen, |key| self.dependencies(key))
-    }
-
-    pub fn with_dependents(&self, chosen: Keys) -> Keys {
-        closure(chosen, |key| {
-            self.all.keys().filter(|other| self.dependencies(other).contains(key)).cloned().collect()
-        })
-    }
-
-    fn with_followers(&self, chosen: Keys) -> Keys {
-        closure(chosen, |key| {
-            self.all.keys().filter(|other| self.restarts_with(other).contains(key)).cloned().collect()
-        })
-    }
-
-    /// Groups the deployed ones among `chosen`, so that each group depends only on earlier ones, also indirectly.
-    fn waves(&self, chosen: &Keys, needs: impl Fn(&ServiceKey) -> Keys) -> Vec<Keys> {
-        let (mut left, mut waves) = (Keys::from_iter(self.all.keys().cloned()), Vec::new());
-        loop {
-            let wave = Keys::from_iter(left.iter().filter(|key| needs(key).is_disjoint(&left)).cloned());
-            if wave.is_empty() {
-                return waves;
-            }
-            left = &left - &wave;
-            waves.push(&wave & chosen);
-        }
-    }
-
     /// Stops services and jobs, dependents first, and waits until their programs have ended.
     pub async fn stop(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
         let (instruction, mut worst) =
             (Instruction { grace, ..Instruction::of(Operation::Stop) }, Code::Done);
-        for wave in self.waves(chosen, |key| self.dependencies(key)).into_iter().rev() {
+        for wave in self.order.waves(chosen).into_iter().rev() {
             let active = Vec::from_iter(wave.into_iter().filter(|key| !has_finished(&self.all[key])));
             match self.instruct(active, instruction).await? {
                 code @ (Code::Interrupted | Code::FailedAndPaused) => return Ok(code),
@@ -268,9 +239,9 @@ impl<'a> Containers<'a> {
         if let Some(paused) = chosen.iter().find(|key| self.all.get(key).is_some_and(is_paused)) {
             return Err(Failure::new(format!("{paused} is paused")).help("use `wharf compose unpause`"));
         }
-        for wave in self.waves(chosen, |key| self.dependencies(key)) {
+        for wave in self.order.waves(chosen) {
             let idle = Vec::from_iter(wave.into_iter().filter(|key| needs_start(&self.all[key])));
-            let awaited = idle.iter().map(|key| (key, &self.dependencies(key) & chosen)).collect();
+            let awaited = idle.iter().map(|key| (key, &self.order.dependencies(key) & chosen)).collect();
             let code = match self.await_conditions(awaited).await? {
                 Code::Done => self.instruct(idle, Instruction::of(Operation::Start)).await?,
                 code => code,
@@ -291,7 +262,7 @@ impl<'a> Containers<'a> {
             runs(found) && !found.service.spec.is_job() && found.service.halt().is_none()
         };
         let (mut worst, resume) = (Code::Done, Instruction::of(Operation::Resume));
-        for wave in self.waves(chosen, |key| self.dependencies(key)) {
+        for wave in self.order.waves(chosen) {
             for key in Vec::from_iter(wave.into_iter().filter(|key| ran(&self.all[key]))) {
                 // A service whose stop was refused still runs.
                 if query::service(self.client, &key).await?.service.halt().is_some() {
@@ -305,8 +276,9 @@ impl<'a> Containers<'a> {
     /// Only dependencies with `restart: true` have an effect on the order.
     async fn restart(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
         let instruction = Instruction { grace, ..Instruction::of(Operation::Restart) };
-        for wave in self.waves(chosen, |key| self.restarts_with(key)) {
-            let awaited = wave.iter().map(|key| (key, &self.restarts_with(key) & chosen)).collect();
+        for wave in self.restart_order.waves(chosen) {
+            let awaited =
+                wave.iter().map(|key| (key, &self.restart_order.dependencies(key) & chosen)).collect();
             let mut code = self.await_conditions(awaited).await?;
             let (in_turn, at_once): (Vec<_>, Vec<_>) =
                 wave.into_iter().partition(|key| can_take_turns(&self.all[key]));
@@ -472,15 +444,6 @@ async fn instruct_job(client: &mut Client, key: &ServiceKey, operation: Operatio
                 .help(format!("wait for its end, or stop it with `wharf job cancel {key}`")))
         }
     }
-}
-
-/// Returns `keys` with all that can be reached from them.
-fn closure(mut keys: Keys, next: impl Fn(&ServiceKey) -> Keys) -> Keys {
-    let mut open = Vec::from_iter(keys.iter().cloned());
-    while let Some(key) = open.pop() {
-        open.extend(next(&key).into_iter().filter(|other| keys.insert(other.clone())));
-    }
-    keys
 }
 
 fn kept(found: &ServiceView) -> impl Iterator<Item = &ReplicaView> {
