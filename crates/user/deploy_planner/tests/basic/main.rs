@@ -1,0 +1,7 @@
+//! Tests of the public interface.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+mod contexts;
+mod order;
+mod owners;
+mod scripts;

@@ -1,0 +1,158 @@
+//! Runs `scripts/*.txt`. Each line states facts, and the indented lines below it are the plan.
+//!
+//! `UPDATE_EXPECT=1` writes the current plans into the scripts; review the difference before committing it.
+
+use std::{fs, path::Path};
+
+use compose::{Build, Dockerfile};
+use deploy_planner::{
+    builds::{self, Facts, Step, Tag, Wanted},
+    commits::{self, Relation},
+    services::{self, Dialect, Existing, Options, Selection},
+    variables,
+};
+use model::{Digest, Millis, ServiceDeclaration, Timestamp};
+
+fn check(name: &str, plan: impl Fn(&str) -> Vec<String>) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/scripts/{name}.txt"));
+    let mut answered = String::new();
+    for line in fs::read_to_string(&path).unwrap().lines().filter(|line| !line.starts_with(' ')) {
+        answered += &format!("{line}\n");
+        if !line.is_empty() && !line.starts_with('#') {
+            answered.extend(plan(line).iter().map(|step| format!("    {step}\n")));
+        }
+    }
+    expect_test::expect_file![path].assert_eq(&answered);
+}
+
+fn service(spec: &str) -> ServiceDeclaration {
+    let text = format!(
+        "{{apiVersion: wharf/v1, kind: Service, metadata: {{name: db}}, spec: {{image: db, {spec}}}}}"
+    );
+    manifest::parse("test", &text).unwrap().services().next().unwrap().clone()
+}
+
+fn build(text: &str) -> (Build, Facts) {
+    let mut words = text.split(' ');
+    let name = words.next().unwrap();
+    let mut build = Build {
+        service: name.to_owned(),
+        image: name.to_owned(),
+        published: None,
+        is_always_built: false,
+        is_reused: false,
+        context: "/project".to_owned(),
+        dockerfile: Dockerfile::Default,
+        args: Default::default(),
+        options: Vec::new(),
+        environment: Default::default(),
+        at: manifest::Place { source_name: String::new(), line: 1, column: 1, length: 1, text: None },
+    };
+    let (mut facts, same) = (Facts::default(), Some((Digest::of(b"old"), Millis::from_secs(7_200))));
+    for word in words {
+        match word {
+            "reuse" => build.is_reused = true,
+            "pull_policy" => build.is_always_built = true,
+            "missing" => facts.tag = Tag::Missing,
+            "edited" => facts.tag = Tag::OtherInputs,
+            "unchanged" => (facts.tag, facts.same) = (Tag::SameInputs, same.clone()),
+            "reverted" => (facts.tag, facts.same) = (Tag::OtherInputs, same.clone()),
+            "remote" => facts.obstacle = Some("its context is remote".to_owned()),
+            "from-first" => facts.bases.push(0),
+            "of-588be823" => facts.was_always_built = true,
+            option if option.starts_with("--") => build.options.push(option.to_owned()),
+            _ => panic!("{word:?} is no fact of a build"),
+        }
+    }
+    (build, facts)
+}
+
+#[test]
+fn builds_are_planned() {
+    let mut running = service("mounts: [{volume: data, target: /data}]").spec.template;
+    running.main.image.digest = Some(Digest::of(b"old"));
+    check("builds", |line| {
+        let (wanted, all) = match line.split_once(": ").unwrap() {
+            ("up", all) => (Wanted::All, all),
+            ("compose up", all) => (Wanted::Missing, all),
+            ("compose build", all) => (Wanted::Tagged, all),
+            (other, _) => panic!("{other:?} is no command"),
+        };
+        let all = Vec::from_iter(all.split(" + ").map(build));
+        let mut plan = builds::plan(&Vec::from_iter(all.iter().map(|(build, facts)| (build, facts))), wanted);
+        let mut lines = Vec::new();
+        for ((build, facts), step) in all.iter().zip(&plan.steps) {
+            let verb = match step {
+                Step::Build => {
+                    plan.warnings.extend(builds::needless_restart(
+                        build,
+                        facts,
+                        &Digest::of(b"new"),
+                        &running,
+                    ));
+                    "build"
+                }
+                Step::Reuse(_) => "reuse",
+                Step::Keep => "keep",
+            };
+            lines.push(format!("{verb} {}", build.service));
+        }
+        lines.extend(plan.notes.iter().map(|note| format!("note: {note}")));
+        lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines
+    });
+}
+
+#[test]
+fn existing_services_are_treated() {
+    check("services", |line| {
+        let (mut service, mut options) = (Existing::default(), Options::default());
+        for word in line.split([' ', ':']) {
+            match word {
+                "up" | "" => {}
+                "compose" => options.dialect = Dialect::Compose,
+                "--force-recreate" => options.force_recreate = true,
+                "--always-recreate-deps" => options.always_recreate_deps = true,
+                "--renew-anon-volumes" => options.renew_anon_volumes = true,
+                "--no-recreate" => options.no_recreate = true,
+                "--no-start" => options.no_start = true,
+                "named" => service.selection = Selection::Named,
+                "dependency" => service.selection = Selection::Dependency,
+                "job" => service.is_job = true,
+                "ended" => service.has_ended = true,
+                "stopped" => service.is_halted = true,
+                "anonymous" => service.has_anonymous_volumes = true,
+                _ => panic!("{word:?} is no fact of a service"),
+            }
+        }
+        vec![format!("{:?}", services::treatment(&service, &options))]
+    });
+}
+
+#[test]
+fn erased_variables_are_named() {
+    check("variables", |line| {
+        let (old, new) = line.split_once(" becomes ").unwrap();
+        let [old, new] = [old, new].map(|env| service(&format!("env: {{{env}}}")));
+        Vec::from_iter(variables::erased(&new.key, &old.spec.template, &new.spec.template))
+    });
+}
+
+#[test]
+fn history_orders_commits_before_their_times_do() {
+    use commits::Order::{Newer, Older, Unrelated};
+    for (relation, expected) in [
+        (Relation::Ancestor, [Newer; 4]),
+        (Relation::Descendant, [Older; 4]),
+        (Relation::Beside, [Newer, Newer, Newer, Older]),
+        (Relation::Missing, [Unrelated, Unrelated, Older, Older]),
+        (Relation::BeyondClone, [Unrelated, Unrelated, Unrelated, Older]),
+    ] {
+        let running = [None, Some(1), Some(2), Some(3)].map(|time| time.map(Timestamp));
+        assert_eq!(
+            running.map(|time| commits::order(relation, Timestamp(2), time)),
+            expected,
+            "{relation:?}"
+        );
+    }
+}
