@@ -153,7 +153,9 @@ impl<C: Codec> Manager<C> {
                     prepared = self.prepare(commands)?;
                     self.check_size(&prepared)?;
                 }
-                Beginning::Joined => prepared.clear(),
+                Beginning::Joined(record) => {
+                    prepared = self.prepare(Vec::from_iter(record.map(Command::PutRelease)))?
+                }
                 Beginning::Nothing => {}
             }
         }

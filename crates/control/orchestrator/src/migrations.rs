@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Name, ReleasedService, ReplicaTemplate, RolloutPhase, RunCause, RunResult, Service, ServiceKey, Timestamp,
+    Name, ReleasedService, ReplicaTemplate, RolloutPhase, Run, RunCause, RunResult, Service, ServiceKey,
+    Timestamp,
 };
 use store::State;
 
@@ -72,12 +73,20 @@ pub(crate) fn progress(state: &State, service: &Service, mut since: Option<Times
         && !has_own_first
         && let Some(release) = state.release_of(&service.key)
         && let Some(own) = release.service(&service.key)
-        && own.revision == service.rollout.to
-        && service.rollout.started_at <= release.started_at
+        && service
+            .spec
+            .template
+            .images()
+            .all(|image| own.images.get(&image.reference) == image.digest.as_ref())
     {
         let keys = own.waits_for.iter().map(|name| ServiceKey { name: name.clone(), ..own.key.clone() });
         for (part, first) in keys.filter_map(|key| release.service(&key).zip(state.service(&key))) {
+            let began = service.rollout.started_at;
+            let is_concurrent = |run: &Run| run.end.as_ref().is_none_or(|end| began <= end.at);
             match of_command(part, first) {
+                // After the failure, a user has decided to run the new code anyway.
+                Dependencies::Failed { .. }
+                    if began > release.started_at && !last_run(part, first).is_some_and(is_concurrent) => {}
                 Dependencies::Ready { since: ended } => since = since.max(ended),
                 not_ready => return not_ready,
             }
@@ -93,11 +102,15 @@ fn of_command(part: &ReleasedService, first: &Service) -> Dependencies {
     if first.generation < part.generation || is_due {
         return Dependencies::Awaited { service };
     }
-    let run =
-        first.runs.iter().rfind(|run| run.cause == RunCause::PreDeploy && run.revision == part.revision);
-    match run.and_then(|run| Some((run.label(), run.end.as_ref()?))) {
+    match last_run(part, first).and_then(|run| Some((run.label(), run.end.as_ref()?))) {
         Some((_, end)) if end.result == RunResult::Succeeded => Dependencies::Ready { since: Some(end.at) },
         Some((label, end)) => Dependencies::Failed { service, reason: format!("{label} {end}") },
         None => Dependencies::Failed { service, reason: "its preDeploy has not run".to_owned() },
     }
+}
+
+/// A restart or a new secret during a release repeats the commands in another revision.
+fn last_run<'a>(part: &ReleasedService, first: &'a Service) -> Option<&'a Run> {
+    let revisions = [part.revision, first.rollout.to];
+    first.runs.iter().rfind(|run| run.cause == RunCause::PreDeploy && revisions.contains(&run.revision))
 }

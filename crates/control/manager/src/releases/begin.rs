@@ -1,6 +1,6 @@
 //! Decides whether an apply begins a release or joins a running one, and writes its record.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     FeatureLevel, ObjectKey, Release, ReleaseChange, ReleaseOptions, ReleaseState, ReleasedService,
@@ -8,13 +8,15 @@ use model::{
 };
 use store::{Outcome, State};
 
+use super::verdict::Verdict;
 use crate::{Applied, AppliedService, Codec, Manager, Reply, RequestError, requests::Change};
 
 pub(crate) enum Beginning {
     /// The record precedes the commands of the apply.
     New(Release),
     /// The same release is running. The commands are dropped, because they would retry its failed rollouts.
-    Joined,
+    /// Contains its new record, if the apply has added to its options.
+    Joined(Option<Release>),
     /// The apply changes neither a service nor the commit.
     Nothing,
 }
@@ -47,8 +49,9 @@ impl<C: Codec> Manager<C> {
         let mut release = self.record(now, options, reply);
         let last = release.services.first().and_then(|part| before.release_of(&part.key));
         if let Some(running) = last.filter(|last| is_repeated(last, reply)) {
-            join(running, reply);
-            return Beginning::Joined;
+            let joined = with_options(running, release);
+            join(&joined, reply);
+            return Beginning::Joined(Some(joined).filter(|joined| *joined != **running));
         }
         let superseded = Vec::from_iter(before.superseded_by(&release).cloned());
         let commit = release.options.commit.as_ref();
@@ -107,7 +110,9 @@ impl<C: Codec> Manager<C> {
         let change = match applied.outcome {
             Outcome::Created { .. } => ReleaseChange::Created,
             Outcome::Changed { .. } => ReleaseChange::Changed,
-            Outcome::Unchanged { .. } if self.is_down(service, now) => ReleaseChange::AlreadyDown,
+            Outcome::Unchanged { .. } if !matches!(self.rollout_verdict(service, now), Verdict::Done) => {
+                ReleaseChange::AlreadyDown
+            }
             Outcome::Unchanged { .. } | Outcome::Deleted | Outcome::Done => ReleaseChange::Unchanged,
         };
         let images = service.spec.template.images().filter(|_| applied.previous != applied.current);
@@ -147,8 +152,20 @@ fn is_repeated(release: &Release, reply: &Reply) -> bool {
         && release.changes().any(is_declared)
 }
 
+/// Gives a running release the commit of an equal one, and makes it atomic if that one is.
+fn with_options(running: &Release, repeated: Release) -> Release {
+    let mut joined = running.clone();
+    if running.changes().all(|part| repeated.service(&part.key).is_some()) {
+        joined.options.commit = repeated.options.commit.or(joined.options.commit);
+        if joined.options.atomic.is_none() && repeated.options.atomic.is_some() {
+            (joined.options.atomic, joined.since) = (repeated.options.atomic, repeated.since);
+        }
+    }
+    joined
+}
+
 /// Makes an answer describe the rollouts of a running release.
-fn join(release: &Arc<Release>, reply: &mut Reply) {
+fn join(release: &Release, reply: &mut Reply) {
     for applied in &mut reply.applied {
         if let Applied::Service(applied) = applied
             && let Some(part) = release.service(&applied.service)
@@ -158,7 +175,7 @@ fn join(release: &Arc<Release>, reply: &mut Reply) {
             applied.current.clone_from(&applied.previous);
         }
     }
-    reply.release = Some(release.clone());
+    reply.release = Some(Arc::new(release.clone()));
 }
 
 /// Makes the changes of an unfinished release those of its successor, if both are atomic. Otherwise a failure of the
@@ -175,6 +192,13 @@ fn absorb(new: &mut Release, old: &Release) {
         }
         part.change = earlier.change;
     }
+    // The author of the successor may have no rights in other namespaces.
+    let own = BTreeSet::from_iter(new.services.iter().map(|part| part.key.namespace.clone()));
+    let is_pruned = |key| new.options.atomic.iter().any(|atomic| atomic.pruned_services.contains(key));
+    let undeclared = old.changes().filter(|part| new.service(&part.key).is_none() && !is_pruned(&part.key));
+    let undeclared = Vec::from_iter(undeclared.filter(|part| own.contains(&part.key.namespace)));
+    new.services.extend(undeclared.into_iter().map(|part| ReleasedService { failure: None, ..part.clone() }));
+    new.services.sort_by(|one, other| one.key.cmp(&other.key));
     for values in &mut new.value_sets {
         let earlier = old.value_sets.iter().find(|earlier| earlier.set == values.set);
         values.earlier = earlier.unwrap_or(values).earlier;

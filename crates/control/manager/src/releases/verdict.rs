@@ -47,6 +47,14 @@ impl<C: Codec> Manager<C> {
         }
         match self.rollout_verdict(service, now) {
             Verdict::Done if part.is_changed() => self.change_verdict(service),
+            // An earlier change of its number of replicas may wait for a lost host.
+            _ if !part.is_changed()
+                && service.rollout.from == Some(part.revision)
+                && !service.spec.is_job()
+                && !self.is_down(service, now) =>
+            {
+                Verdict::Done
+            }
             verdict => verdict,
         }
     }
@@ -77,9 +85,9 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// Whether a service whose rollout has completed has no available replica, or has members and no primary.
-    pub(super) fn is_down(&self, service: &Service, now: Timestamp) -> bool {
-        if service.spec.is_job() || !matches!(service.rollout.phase, RolloutPhase::Completed { .. }) {
+    /// Whether a service has no available replica, or has members and no primary.
+    fn is_down(&self, service: &Service, now: Timestamp) -> bool {
+        if service.spec.is_job() {
             return false;
         }
         let state = self.proposed_state();

@@ -11,7 +11,7 @@ use client::{
     status::ClusterStatus,
 };
 use deploy_planner::commits::{Order, Relation, order};
-use model::{Commit, ServiceKey, Timestamp};
+use model::{Commit, ReleaseState, ServiceKey, Timestamp};
 
 use super::Ownership;
 use crate::{
@@ -130,14 +130,19 @@ fn running(deployed: &ClusterStatus) -> Option<(&str, Option<Timestamp>)> {
     let revisions = deployed.services.iter().flat_map(|found| {
         found.revisions.iter().filter(|revision| revision.number <= found.service.revision)
     });
-    let last_change = deployed.releases.iter().map(|release| release.since).max();
+    let is_absorbed = |number: &u64| deployed.releases.iter().any(|later| later.absorbed.contains(number));
+    let last = deployed.releases.iter().rfind(|release| match release.state {
+        ReleaseState::Superseded => release.options.commit.is_some() && !is_absorbed(&release.number),
+        _ => release.deployed_commit().is_some(),
+    });
+    let last_change = last.and(deployed.releases.iter().map(|release| release.since).max());
     let deploys =
         revisions.flat_map(|revision| &revision.deploys).filter(|deploy| Some(deploy.at) > last_change);
     let of_revisions = deploys.filter_map(|model::Deploy { author, at }| {
         let of_job = author.job.as_ref().filter(|_| last_change.is_none()).map(|job| &job.commit);
         Some((at, author.commit.as_ref().or(of_job)?))
     });
-    let of_release = deployed.releases.iter().rev().find_map(|release| release.deployed_commit());
+    let of_release = last.and_then(|release| release.options.commit.as_ref());
     let (id, at) =
         of_revisions.max().map(|(_, id)| (id, None)).or(of_release.map(|it| (&it.id, Some(it.at))))?;
     // Other users have written this text, and it becomes an argument of git.

@@ -7,7 +7,7 @@ use client::{
     deploy::{Deployment, Plan},
     wait::releases::Released,
 };
-use model::{Atomic, ObjectKey, ReleaseOptions, ServiceKey};
+use model::{ObjectKey, ReleaseOptions, ServiceKey};
 use proto::v1::Reason;
 
 use super::{Ownership, commits::Head, print_warnings};
@@ -71,19 +71,19 @@ pub(super) async fn execute(
     let began = Instant::now();
     let result = match waiting.wait {
         true => watch(client, &done, ownership, waiting, only_started).await,
-        false => Ok((Code::Done, Vec::new())),
+        false => Ok((Code::Done, None)),
     };
     if deployment.deletions().next().is_none() {
         return result.map(|(code, _)| code);
     }
     let deleted = match result {
-        Ok((Code::Done, by_leader)) if by_leader.is_empty() => {
+        Ok((Code::Done, None)) => {
             let help = "the manifests were applied; repeat the command to delete the listed objects";
             let pruned = deployment.prune(client).await.map_err(|error| error.help(help))?;
             pruned.describe_kept(&deployment.known).lines().for_each(say);
             Vec::from_iter(pruned.deleted)
         }
-        Ok((Code::Done, by_leader)) => by_leader,
+        Ok((Code::Done, Some(by_leader))) => by_leader,
         other => {
             report(match &other {
                 Ok((Code::AwaitsPromotion, _)) => {
@@ -106,14 +106,14 @@ pub(super) async fn execute(
     wait::if_requested(client, targets, &Waiting { timeout, ..*waiting }).await
 }
 
-/// Waits for the result of an apply. Returns it with the objects that the leader has pruned.
+/// Waits for the result of an apply. Returns it with the objects that the leader has pruned, if that was its task.
 async fn watch(
     client: &mut Client,
     done: &Plan,
     ownership: &Ownership,
     waiting: &Waiting,
     only_started: &BTreeSet<ServiceKey>,
-) -> Result<(Code, Vec<ObjectKey>), Failure> {
+) -> Result<(Code, Option<Vec<ObjectKey>>), Failure> {
     let targets = done.targets().into_iter().map(|target| match target {
         WaitTarget::Runs { service, generation, revision } if only_started.contains(&service) => {
             WaitTarget::Starts { service, generation, revision }
@@ -133,21 +133,21 @@ async fn watch(
         Some(begun) if code != Code::Interrupted => {
             match release::await_end(client, begun, waiting.timeout).await? {
                 (_, Some(success)) => {
-                    let pruning = success.options.atomic.iter().filter(|_| success.remark.is_none());
+                    let pruning = success.options.atomic.as_ref().filter(|it| it.pruned().next().is_some());
                     // Only the client asks the proxies.
                     let code = if code == Code::RouteFailed { code } else { Code::Done };
-                    Ok((code, pruning.flat_map(Atomic::pruned).collect()))
+                    Ok((code, pruning.map(|it| it.pruned().filter(|_| success.remark.is_none()).collect())))
                 }
-                (code, None) => Ok((code, Vec::new())),
+                (code, None) => Ok((code, None)),
             }
         }
         None if release::has_failed(code) && ownership.is_atomic => {
-            Ok((release::take_back(client, done, code, waiting).await?, Vec::new()))
+            Ok((release::take_back(client, done, code, waiting).await?, None))
         }
         None if release::has_failed(code) => {
             release::advise(done);
-            Ok((code, Vec::new()))
+            Ok((code, None))
         }
-        Some(_) | None => Ok((code, Vec::new())),
+        Some(_) | None => Ok((code, None)),
     }
 }
