@@ -43,12 +43,12 @@ pub(super) fn hash(build: &Build) -> io::Result<(Digest, Sources)> {
         let (path, mut content) = (context.join(&name), Hashing::new(io::sink()));
         let kind = if found.is_symlink() {
             content.write_all(path.read_link()?.as_os_str().as_encoded_bytes())?;
-            "link"
+            "link".to_owned()
         } else {
             File::open(&path)
                 .and_then(|mut file| io::copy(&mut file, &mut content))
                 .map_err(unreadable(&path))?;
-            if found.mode() & 0o100 == 0 { "file" } else { "program" }
+            format!("{:o}", found.mode() & u32::from(deploy_planner::owners::INPUT_BITS))
         };
         all.write_all(name.as_os_str().as_encoded_bytes())?;
         writeln!(all, "\0{kind} {}", content.finish().0)?;
