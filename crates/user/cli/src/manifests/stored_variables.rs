@@ -20,6 +20,12 @@ pub fn select_cluster(global: &Global) {
     CLUSTER.get_or_init(|| global.clone());
 }
 
+/// Whether this command has got variables from the cluster.
+pub fn were_read() -> bool {
+    let known = READ.lock().unwrap_or_else(PoisonError::into_inner);
+    known.values().flatten().any(|stored| stored.values.is_some())
+}
+
 pub(super) fn read(project: &str, name: &Name) -> Result<StoredVariables, String> {
     let named = CLUSTER.get().and_then(Global::named_namespace).cloned();
     let namespace =

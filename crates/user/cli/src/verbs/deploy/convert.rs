@@ -9,8 +9,8 @@ use super::apply::local_data;
 use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
-    manifests::{self, Input},
-    output::{eprint, masks::masked, print, warn_of},
+    manifests::{self, Input, stored_variables},
+    output::{eprint, print, warn_of},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
@@ -23,7 +23,12 @@ pub fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Fai
 }
 
 pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
-    let input = check(global, &args.project)?;
+    let mut input = check(global, &args.project)?;
+    for secret in input.manifests.objects.iter_mut().filter(|object| object.kind() == Kind::Secret) {
+        if let Declaration::ValueSet(secret) = secret {
+            secret.values.take_if(|_| stored_variables::were_read());
+        }
+    }
     let objects = &input.manifests.objects;
     let documents: Vec<Json> = objects.iter().map(document).collect();
     let text = match &args.format.output {
@@ -35,7 +40,7 @@ pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
             data.render(&documents, String::new)?
         }
     };
-    print(&masked(&text))?;
+    print(&text)?;
     if text.len() > manifest::MAX_FILE_BYTES {
         let limit = manifest::MAX_FILE_BYTES;
         warn_of(&[format!("a manifest has at most {limit} bytes: split the output into several files")]);
@@ -73,7 +78,9 @@ fn service_document(service: &ServiceDeclaration) -> Json {
 /// Returns what users of the manifests have to know or do, which an apply of the project would tell or do.
 fn notes(input: &Input) -> Vec<String> {
     let mut notes = Vec::new();
-    if input.manifests.objects.iter().any(|object| object.kind() == Kind::Secret) {
+    if stored_variables::were_read() {
+        notes.push("the output lacks the values of secrets, which stay in the cluster".to_owned());
+    } else if input.manifests.objects.iter().any(|object| object.kind() == Kind::Secret) {
         notes.push("the output contains the values of secrets; do not commit it as it is".to_owned());
     }
     for (namespace, build) in input.builds() {

@@ -25,9 +25,9 @@ pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
         eprint(&plan::notes(&planned));
         output.render(&plan::json(&planned), String::new)?
     } else {
-        plan::describe(&planned, Detail::Fields)
+        masked(&plan::describe(&planned, Detail::Fields))
     };
-    print(&masked(&text))?;
+    print(&text)?;
     apply::print_warnings(&planned)?;
     Ok(if args.exit_code && planned.has_changes() { Code::Differs } else { Code::Done })
 }
