@@ -154,10 +154,13 @@ impl BuildPlan {
     /// Gives the services of a dry run the images that the builds are expected to have. That of changed sources has a
     /// digest of zeros.
     pub fn assume(&self, input: &mut Input) {
-        for Planned { namespace, build: Build { image, .. }, facts, step, .. } in &self.builds {
+        for Planned { namespace, build: build @ Build { image, .. }, facts, step, .. } in &self.builds {
             let (digest, note) = match (step, &facts.same, facts.tag) {
                 (Step::Keep, ..) => continue,
                 (Step::Reuse(digest), ..) => (Some(digest.clone()), None),
+                (Step::Build, ..) if build.options.iter().any(|option| option == "--no-cache") => {
+                    (Some(Digest::of_hash([0; 32])), Some("without a cache"))
+                }
                 (Step::Build, Some((same, _)), _) => {
                     (Some(same.clone()), Some("from sources that were built before"))
                 }

@@ -212,10 +212,10 @@ async fn adapt(
         ownership.of_orphans = orphans.iter().find_map(|it| it.annotations.get(ANNOTATION)).cloned();
         warnings.extend(orphans.iter().filter(|_| !ownership.prune).map(|it| orphan_warning(&it.key)));
     }
-    if mode == Mode::Apply
-        && let Some(head) = Head::of(input, &ownership)?
-    {
-        head.check_early(client, input).await?;
+    match Head::of(input, &ownership)? {
+        Some(head) if mode == Mode::Apply => head.check_early(client, input).await?,
+        Some(head) => drop(head.check(client).await?),
+        None => {}
     }
     owners::keep_deployed(input, &deployed);
     checkouts::describe(input);
