@@ -40,10 +40,14 @@ jobs:
       - name: Deploy
         if: github.event.action != 'closed'
         run: |
-          docker build --tag "web:$GITHUB_SHA" .
           wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
-          wharf image push "web:$GITHUB_SHA"
-          wharf apply --wait --file service.yaml --set "VERSION=$GITHUB_SHA" --set "SITE=$SITE"
+          if [ -e service.yaml ]; then
+            docker build --tag "web:$GITHUB_SHA" .
+            wharf image push "web:$GITHUB_SHA"
+            wharf apply --wait --file service.yaml --set "VERSION=$GITHUB_SHA" --set "SITE=$SITE"
+          else
+            wharf apply --wait --prune --namespace "$WHARF_NAMESPACE" --file compose.yaml --file compose.ci.yaml
+          fi
       - name: Delete
         if: github.event.action == 'closed'
         run: |

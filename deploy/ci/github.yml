@@ -20,6 +20,9 @@ jobs:
       WHARF_NAMESPACE: shop
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The history tells wharf whether the deployed commit is newer.
+          fetch-depth: 0
       # Remove this step if the runner has the wharf program.
       - name: Install wharf
         env:
@@ -30,14 +33,11 @@ jobs:
           echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
       - name: Deploy
         run: |
-          # Jobs can start in any order, and an older commit must not replace a newer one.
-          git fetch --quiet origin "refs/heads/$GITHUB_REF_NAME"
-          git merge-base --is-ancestor "$GITHUB_SHA" FETCH_HEAD || { echo "not deployed: the branch was rewritten"; exit 1; }
-          deployed=$(wharf get revisions --output json)
-          for newer in $(git rev-list --ancestry-path "$GITHUB_SHA..FETCH_HEAD"); do
-            case $deployed in *"$newer"*) echo "not deployed: the newer commit $newer came first"; exit 1 ;; esac
-          done
-          docker build --tag "web:$GITHUB_SHA" .
           wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
-          wharf image push "web:$GITHUB_SHA"
-          wharf apply --wait --file service.yaml --set "VERSION=$GITHUB_SHA"
+          if [ -e service.yaml ]; then
+            docker build --tag "web:$GITHUB_SHA" .
+            wharf image push "web:$GITHUB_SHA"
+            wharf apply --atomic --refuse-older --file service.yaml --set "VERSION=$GITHUB_SHA"
+          else
+            wharf up --detach --atomic --refuse-older --namespace "$WHARF_NAMESPACE"
+          fi

@@ -20,10 +20,14 @@ preview:
     on_stop: delete-preview
   script:
     - |
-      docker build --tag "web:$CI_COMMIT_SHA" .
       wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
-      wharf image push "web:$CI_COMMIT_SHA"
-      wharf apply --wait --file service.yaml --set "VERSION=$CI_COMMIT_SHA" --set "SITE=$SITE"
+      if [ -e service.yaml ]; then
+        docker build --tag "web:$CI_COMMIT_SHA" .
+        wharf image push "web:$CI_COMMIT_SHA"
+        wharf apply --wait --file service.yaml --set "VERSION=$CI_COMMIT_SHA" --set "SITE=$SITE"
+      else
+        wharf apply --wait --prune --namespace "$WHARF_NAMESPACE" --file compose.yaml --file compose.ci.yaml
+      fi
 
 # GitLab starts this job when the merge request is merged or closed.
 delete-preview:

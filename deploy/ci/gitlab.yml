@@ -33,16 +33,15 @@ deploy:
   resource_group: production
   variables:
     WHARF_NAMESPACE: shop
+    # The history tells wharf whether the deployed commit is newer.
+    GIT_DEPTH: "0"
   script:
     - |
-      # Jobs can start in any order, and an older commit must not replace a newer one.
-      git fetch --quiet "$CI_REPOSITORY_URL" "refs/heads/$CI_COMMIT_BRANCH"
-      git merge-base --is-ancestor "$CI_COMMIT_SHA" FETCH_HEAD || { echo "not deployed: the branch was rewritten"; exit 1; }
-      deployed=$(wharf get revisions --output json)
-      for newer in $(git rev-list --ancestry-path "$CI_COMMIT_SHA..FETCH_HEAD"); do
-        case $deployed in *"$newer"*) echo "not deployed: the newer commit $newer came first"; exit 1 ;; esac
-      done
-      docker build --tag "web:$CI_COMMIT_SHA" .
       wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
-      wharf image push "web:$CI_COMMIT_SHA"
-      wharf apply --wait --file service.yaml --set "VERSION=$CI_COMMIT_SHA"
+      if [ -e service.yaml ]; then
+        docker build --tag "web:$CI_COMMIT_SHA" .
+        wharf image push "web:$CI_COMMIT_SHA"
+        wharf apply --atomic --refuse-older --file service.yaml --set "VERSION=$CI_COMMIT_SHA"
+      else
+        wharf up --detach --atomic --refuse-older --namespace "$WHARF_NAMESPACE"
+      fi

@@ -40,12 +40,16 @@ fn runs_the_recipes(cluster: &Cluster) {
     let providers = [(Kind::GitHub, "GitHub Actions"), (Kind::GitLab, "GitLab CI")]
         .map(|(kind, heading)| set_up(cluster, &repository, kind, heading));
     for (provider, number) in providers.iter().zip(1..) {
-        let commit = repository.commit();
+        let (older, commit) = (repository.commit(), repository.commit());
         let deploy = job(MAIN);
         succeeds(provider, &deploy);
         std::fs::write(&authority, cluster.ok(&["proxy", "ca"])).expect("a file");
         assert_eq!(curl.wait_for(200, &[], "https://shop.test/").body, commit);
         is_recorded(cluster, provider, &deploy);
+        repository.ok(&format!("git checkout --quiet {older}"), &Default::default());
+        let late = provider.run(&job(MAIN)).expect("the job runs");
+        assert!(late.code == 7 && late.stderr.contains("the newer commit"), "{late:#?}");
+        repository.ok("git checkout --quiet main", &Default::default());
 
         repository.commit();
         provider.issuer.rotate_key();
