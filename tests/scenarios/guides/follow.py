@@ -303,13 +303,17 @@ def dump() -> None:
 
 
 def deploy_from_ci() -> None:
-    page = Page("guides/deploy-from-ci")
+    with_env_file = (PROJECT / "compose.yaml").read_text()
+    page = Page("guides/deploy-from-ci").edit_project()
+    page.run("secret set")
     token = re.search(r"wharf_access_\S+", page.run("token create"))[0]
     develop("v4")
-    password = sh("cp -a . /srv/runner/job; rm /srv/runner/job/.env; . ./.env; echo $DB_PASSWORD")
+    sh("git -c user.name=a -c user.email=a@example.com commit -qm v4 --allow-empty")
+    sh("cp -a . /srv/runner/job; rm /srv/runner/job/.env")
     with visitors():
-        page.run("up -d", user="runner", cwd=Path("/srv/runner/job"), WHARF_TOKEN=token, DB_PASSWORD=password)
+        page.run("up -d", user="runner", cwd=Path("/srv/runner/job"), WHARF_TOKEN=token)
     same(visit(), "v4 tea")
+    (PROJECT / "compose.yaml").write_text(with_env_file)
 
 
 def give_access() -> None:
