@@ -25,7 +25,7 @@ fn cluster_of(release: &str) -> (Hosts, Laptop) {
 }
 
 #[test]
-fn the_last_release_is_upgraded_without_a_failed_request_and_colleagues_keep_their_access() {
+fn a_cluster_is_upgraded_without_a_failed_request_and_colleagues_keep_their_access() {
     let (_hosts, laptop) = cluster_of("588be823");
     laptop.ok("mkdir bob; cp config bob; ssh-keygen -q -t ed25519 -N '' -f bob/key
         wharf token create bob --role viewer --ssh-key bob/key.pub >token");

@@ -41,6 +41,35 @@ fn project_of_588be823_keeps_its_data_and_its_availability() {
     check("588be823");
 }
 
+#[test]
+fn project_of_980c03c4_restarts_nothing_and_its_clients_still_deploy() {
+    let mut cluster = Cluster::prepare(&[]);
+    cluster.program = release("980c03c4");
+    let mut hosts = Hosts::start_prepared(cluster, 1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  web: {<<: *brief, environment: [VERSION], user: '70', volumes: ['./site:/www', './large:/large:ro']}
+  db: {<<: *brief, image: 'db:1', volumes: ['./site/index.html:/page:ro']}",
+    );
+    shop.ok(
+        "mkdir site large; echo 1 | tee site/index.html site/.DS_Store; head -c 2M /dev/zero >large/video
+        chown -R 501:20 .; VERSION=1 wharf up -d",
+    );
+    let replicas = "wharf ps -o 'jsonpath={[*].id}'";
+    let before = shop.ok(replicas);
+    assert_eq!(before.split(' ').count(), 2, "{before}");
+
+    upgrade(&mut hosts);
+    let shop = Project(hosts.host(1));
+    fs::copy(release("980c03c4"), hosts.host(1).path("/srv/earlier")).expect("a copy");
+    shop.ok("export VERSION=1; wharf up -d --atomic; /srv/earlier up -d --atomic");
+    assert_eq!(shop.ok(replicas), before);
+    shop.ok("VERSION=2 wharf up -d --atomic; VERSION=3 /srv/earlier up -d --atomic");
+    shop.says("wharf exec web -- sh -c set", 0, &["VERSION='3'"]);
+    hosts.end();
+}
+
 fn check(commit: &str) {
     let mut cluster = Cluster::prepare(&[]);
     cluster.program = release(commit);
