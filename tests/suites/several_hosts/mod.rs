@@ -28,6 +28,7 @@ mod member_volumes;
 mod monitoring;
 mod notifications;
 mod overlay;
+mod pipelines;
 mod placement;
 mod policies;
 mod port_options;
