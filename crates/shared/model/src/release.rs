@@ -31,7 +31,7 @@ pub struct Release {
     pub state: ReleaseState,
     /// The beginning of `state`.
     pub since: Timestamp,
-    /// What the leader could not take back or prune, and what to do about it.
+    /// The objects that the leader could not take back or prune, with advice.
     pub remark: Option<String>,
 }
 
@@ -218,7 +218,7 @@ impl ReleaseState {
     }
 }
 
-/// What the last apply that changed a service has replaced.
+/// The revision and settings that the last apply replaced in a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRelease {
     /// The same for all services of one apply. Later ones have higher numbers.

@@ -16,7 +16,7 @@ pub enum Wanted {
     Missing,
 }
 
-/// What this machine and the cluster know about one build.
+/// The state of one build on this machine and in the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub tag: Tag,

@@ -4,7 +4,7 @@
 
 use model::Timestamp;
 
-/// What a checkout knows about the running commit.
+/// The position of the running commit in the history of a checkout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// The commit of the checkout, or one of its ancestors.

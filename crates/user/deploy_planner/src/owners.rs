@@ -58,7 +58,7 @@ pub fn keep(new: &mut Mount, deployed: &Mount, files: &Values) {
     *access = listed;
 }
 
-/// What a container does with a mount.
+/// The access that a container needs to a mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
     Reads,

@@ -6824,7 +6824,7 @@ pub struct StoredRelease {
     /// The beginning of `state`.
     #[prost(uint64, tag = "10")]
     pub since_unix_ms: u64,
-    /// What the leader could not take back or prune.
+    /// The objects that the leader could not take back or prune.
     #[prost(string, optional, tag = "11")]
     pub remark: ::core::option::Option<::prost::alloc::string::String>,
 }

@@ -10,7 +10,7 @@ use crate::status::{ClusterStatus, ServiceView};
 /// How long to wait for the other replicas of a service that serves, if they are starting.
 const STARTING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a wait knows about its release. The default is for a change that is no release.
+/// The release that a wait belongs to. The default is for a change that is no release.
 #[derive(Clone, Debug, Default)]
 pub struct Released {
     /// The number of a stored atomic release.
