@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
 use tests::{ProcessCluster, wait_for};
 
 use crate::several_servers::manifest;
@@ -26,10 +27,17 @@ impl Waiting {
         Waiting { child: command.spawn().expect("the program runs"), output: output.to_owned() }
     }
 
-    fn wait_for_text(&self, text: &str) {
-        wait_for(&format!("{text:?}"), Duration::from_secs(60), || {
+    /// Returns when the command watches the rollout of this round, and a new replica is ready.
+    fn wait_for_rollout(&self, cluster: &ProcessCluster, round: usize) {
+        let revision = round + 1;
+        wait_for("the answer to the apply", Duration::from_secs(60), || {
             let said = fs::read_to_string(&self.output).unwrap_or_default();
-            if said.contains(text) { Ok(()) } else { Err(said) }
+            if said.contains(&format!("(revision {revision})")) { Ok(()) } else { Err(said) }
+        });
+        wait_for("a ready replica", Duration::from_secs(60), || {
+            let all: Vec<Value> = serde_json::from_str(&cluster.ok(&["ps", "-o", "json"])).expect("a list");
+            let is_ready = |replica: &Value| replica["revision"] == revision && replica["ready"] == true;
+            if all.iter().any(is_ready) { Ok(()) } else { Err(all) }
         });
     }
 
@@ -74,7 +82,7 @@ fn waiting_deploy_reports_the_result_despite_lost_servers() {
             _ => cluster.from_afar(&[("WHARF_TOKEN", &token)], &deploy),
         };
         let waiting = Waiting::start(command, &output);
-        waiting.wait_for_text("2/2 ready");
+        waiting.wait_for_rollout(&cluster, round);
         cluster.kill(&leader);
         waiting.wait_for_success();
         cluster.start_to_answer(&leader);
@@ -84,7 +92,7 @@ fn waiting_deploy_reports_the_result_despite_lost_servers() {
     // The server to which the command is connected is restarted.
     let path = slow_rollout(&cluster, 3);
     let waiting = Waiting::start(at_socket(&cluster, "server2", &["apply", "--wait", "-f", &path]), &output);
-    waiting.wait_for_text("2/2 ready");
+    waiting.wait_for_rollout(&cluster, 3);
     cluster.kill("server2");
     cluster.start("server2");
     waiting.wait_for_success();
