@@ -1,6 +1,7 @@
 //! The return of a service to its data: by itself after a transfer has failed, and through a user after a restore.
 
-use model::{Desired, Millis, Phase, RolloutPhase, Service, VolumeKey, WaitingOn};
+use manager::{Request, View, VolumeError, VolumeRequest};
+use model::{Desired, Millis, Mode, NodeId, Phase, RolloutPhase, Service, ServiceKey, VolumeKey, WaitingOn};
 use store::GroupUser;
 
 use crate::{Exemption, behaviour::Behaviour, plan::UserRequest, world::World};
@@ -128,10 +129,38 @@ impl World {
                 .filter(|node| !node.scheduling.is_open());
             let index =
                 closed.and_then(|closed| self.nodes.iter().position(|node| node.info.id == closed.info.id));
-            self.user_asks_now(index.map_or(UserRequest::Adopt(volume), UserRequest::Uncordon));
+            let blocking = holder.and_then(|(copy, _)| blocking_service(view, &volume, copy.node));
+            match (index, blocking) {
+                (Some(index), _) => self.user_asks_now(UserRequest::Uncordon(index)),
+                (None, Some((service, replicas))) => {
+                    let afterwards = &mut self.volumes.after_adoption;
+                    afterwards.push(UserRequest::Scale(service.clone(), replicas));
+                    afterwards
+                        .push(UserRequest::Plain(Request::Volume(VolumeRequest::Move { volume, to: None })));
+                    self.user_asks_now(UserRequest::Scale(service, 0));
+                }
+                (None, None) => self.user_asks_now(UserRequest::Adopt(volume)),
+            }
+        } else if let Some(next) = self.volumes.after_adoption.pop() {
+            self.user_asks_now(next);
         } else if let Some(left) = of_lost_host {
-            let request = manager::VolumeRequest::RemoveCopy { volume: left.volume, copy: left.copy.id };
-            self.user_asks_now(UserRequest::Plain(manager::Request::Volume(request)));
+            let request = VolumeRequest::RemoveCopy { volume: left.volume, copy: left.copy.id };
+            self.user_asks_now(UserRequest::Plain(Request::Volume(request)));
         }
     }
+}
+
+/// Returns a running service, with its number of replicas, that an adoption would stop without room for its return. The
+/// refusal advises to scale it to 0, to adopt the copy, and to move it.
+fn blocking_service(view: &View, volume: &VolumeKey, node: NodeId) -> Option<(ServiceKey, u32)> {
+    let group = view.state.volume_group([volume]);
+    VolumeError::check_fit(&view.state, &view.observed, &group, node).err()?;
+    let runs = |service: &&Service| {
+        let mut replicas = view.state.replicas_of(&service.key);
+        service.spec.mode == Mode::Replicated
+            && service.spec.replicas > 0
+            && replicas.any(|replica| replica.desired == Desired::Running && replica.node.is_some())
+    };
+    let service = group.users.iter().map(|user| user.service).find(runs)?;
+    Some((service.key.clone(), service.spec.replicas))
 }

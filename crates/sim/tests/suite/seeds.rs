@@ -7,7 +7,7 @@ use crate::explain::explain;
 /// These are beyond the default range. They have a failed move off a drained node, a node that misses a removal, a lost
 /// host with an earlier copy elsewhere, restores of services that cannot restart, and restored states with fewer containers
 /// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, halted services,
-/// recoveries without a backup, and the leftover of a restore.
+/// recoveries without a backup, the leftover of a restore, and a newer copy on a full node.
 #[test]
 fn rare_seeds_violate_no_invariant() {
     for seed in [
@@ -33,6 +33,7 @@ fn rare_seeds_violate_no_invariant() {
         1624,
         1547,
         2_027_010_187,
+        1_247_373_521,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
