@@ -15,7 +15,7 @@ pub use super::{build_plan::BuildPlan, files::push_all as push_files};
 use super::{
     build_plan::Planned,
     builder::{Builder, tagged},
-    changes,
+    changes::{self, StoreKind},
     exported::{self, Export},
     push::{has_parts, load_only, name_in_cluster, push},
     store::Store,
@@ -100,21 +100,23 @@ impl BuildPlan {
         let mut with_tags = build.clone();
         with_tags.options.extend(others.map(|name| format!("--tag={name}")));
         with_tags.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
-        let id = builder.build(&with_tags, own.path()).await?;
-        let partial = match exported::find(&build.image) {
-            Some(Export { id: last, manifest, .. }) if last == id => {
+        let image = builder.build(&with_tags, own.path()).await?;
+        let last = exported::find(&build.image);
+        let kind = last.as_ref().and_then(|last| StoreKind::of(builder, &last.manifest));
+        let partial = match (last, kind) {
+            (Some(Export { id, manifest, .. }), _) if id == image.id => {
                 has_parts(&client.images(), &name, &manifest).await.then_some(manifest)
             }
-            Some(last) if !last.was_large_change && changes::has_same_form(&last.manifest) => {
-                Box::pin(changes::export(builder, &id, store, client.images(), &name)).await
+            (Some(last), Some(kind)) if !last.was_large_change || kind == StoreKind::Containerd => {
+                Box::pin(changes::export((builder, kind), &image, store, client.images(), &name)).await
             }
-            Some(_) | None => None,
+            (Some(_) | None, _) => None,
         };
         let manifest = match partial {
             Some(manifest) => manifest,
-            None => load_only(store, &builder.export(build, &id, own.path()).await?, &name)?,
+            None => load_only(store, &builder.export(build, &image, own.path()).await?, &name)?,
         };
-        exported::remember(&build.image, &id, &manifest);
+        exported::remember(&build.image, &image.id, &manifest);
         Ok(manifest)
     }
 }

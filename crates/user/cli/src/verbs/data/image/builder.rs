@@ -10,7 +10,7 @@ use std::{
 use compose::{Build, Dockerfile};
 use tokio::{process::Command, time::timeout};
 
-use super::running::Running;
+use super::{push::new_upload, running::Running};
 use crate::{
     exit::{Failure, OrFail as _},
     output::{eprint, is_quiet},
@@ -35,6 +35,22 @@ pub(super) struct LocalImage {
     /// The digests of its layers, as one text.
     pub layers: String,
     pub age: model::Millis,
+}
+
+/// The result of a build.
+pub(super) struct BuiltImage {
+    /// The digest of its configuration, or else of its manifest.
+    pub id: String,
+    /// With the image store of containerd, Docker does not find an image by its id. Another job on the same engine can
+    /// move the name of the build.
+    own_tag: Option<DockerTag>,
+}
+
+impl BuiltImage {
+    /// Returns the argument by which the builder finds exactly this image.
+    pub fn reference(&self) -> &str {
+        self.own_tag.as_ref().map_or(&self.id, |DockerTag(name)| name)
+    }
 }
 
 impl Builder {
@@ -69,6 +85,10 @@ impl Builder {
         }
     }
 
+    pub fn is_docker(self) -> bool {
+        matches!(self, Builder::Buildx | Builder::Docker)
+    }
+
     /// Returns `None` if the builder lacks the image.
     pub async fn inspect(self, image: &str) -> Option<LocalImage> {
         let (command, paths) = match self {
@@ -93,9 +113,10 @@ impl Builder {
         })
     }
 
-    /// Builds an image, and returns its id. `folder` is for temporary files.
-    pub async fn build(self, build: &Build, folder: &Path) -> Result<String, Failure> {
-        let id_file = folder.join("id");
+    /// Builds an image. `folder` is for temporary files.
+    pub async fn build(self, build: &Build, folder: &Path) -> Result<BuiltImage, Failure> {
+        let (id_file, random) = (folder.join("id"), new_upload()?);
+        let own_tag = self.is_docker().then(|| DockerTag(format!("wharf-build:{random}")));
         let mut command = Command::new(self.program());
         command.args(match self {
             // Other drivers than the default keep the image only in their cache.
@@ -107,6 +128,7 @@ impl Builder {
         command
             .args(["--tag", &build.image, "--iidfile"])
             .arg(&id_file)
+            .args(own_tag.iter().map(|DockerTag(name)| format!("--tag={name}")))
             .args(is_quiet().then_some("--quiet"));
         match &build.dockerfile {
             Dockerfile::Default => {}
@@ -125,19 +147,16 @@ impl Builder {
         command.args(self.options(build)).arg("--").arg(&build.context);
         command.stdout(if is_quiet() { Stdio::null() } else { io::stderr().into() });
         self.run(command, "build", build).await?;
-        Ok(std::fs::read_to_string(&id_file).or_cannot("read", &id_file)?.trim().to_owned())
+        let id = std::fs::read_to_string(&id_file).or_cannot("read", &id_file)?.trim().to_owned();
+        Ok(BuiltImage { id, own_tag })
     }
 
     /// Writes the image of a build to an archive in `folder`, and returns its path.
-    pub async fn export(self, build: &Build, id: &str, folder: &Path) -> Result<PathBuf, Failure> {
-        let archive = folder.join("image.tar");
+    pub async fn export(self, build: &Build, image: &BuiltImage, folder: &Path) -> Result<PathBuf, Failure> {
+        let (archive, id) = (folder.join("image.tar"), image.reference());
         let mut command = Command::new(self.program());
         match self {
-            // With the image store of containerd, the id of a build is not that of the image.
-            Builder::Buildx | Builder::Docker => {
-                command.args(["save", "--output"]).arg(&archive).arg(tagged(&build.image))
-            }
-            // For these programs, a short name can also mean an image of a registry.
+            Builder::Buildx | Builder::Docker => command.args(["save", "--output"]).arg(&archive).arg(id),
             Builder::Podman => command.args(["save", "--quiet", "--output"]).arg(&archive).arg(id),
             Builder::Buildah => {
                 command.args(["push", "--quiet", id]).arg(format!("docker-archive:{}", archive.display()))
@@ -157,7 +176,7 @@ impl Builder {
         };
         match self {
             Builder::Buildx | Builder::Docker => {
-                let _tag = DockerTag(target);
+                let _tag = DockerTag(target.to_owned());
                 run(&["tag", id, target]).await?;
                 run(&["push", "--quiet", target]).await
             }
@@ -209,11 +228,11 @@ impl Builder {
 }
 
 /// A temporary name of an image, which is removed also after Ctrl-C.
-struct DockerTag<'a>(&'a str);
+struct DockerTag(String);
 
-impl Drop for DockerTag<'_> {
+impl Drop for DockerTag {
     fn drop(&mut self) {
-        let _ = std::process::Command::new("docker").args(["rmi", "--no-prune", self.0]).output();
+        let _ = std::process::Command::new("docker").args(["rmi", "--no-prune", &self.0]).output();
     }
 }
 

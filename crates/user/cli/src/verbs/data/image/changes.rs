@@ -7,25 +7,33 @@
 //! The name of the repository is a secret. Even with it, nobody can change the image: its id is the digest of the
 //! configuration, which has the digests of the layers.
 
-use std::{fs::OpenOptions, io::Write as _, net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fs::{self, File, OpenOptions},
+    io::Write as _,
+    net::Ipv4Addr,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use axum::{
     Router,
-    body::Body,
+    body::{Body, Bytes},
     extract::{Path, State},
     http::{HeaderMap, HeaderName, StatusCode, Uri, header},
     routing::{get, head, patch, post, put},
 };
 use client::ImageClient;
 use futures_util::{StreamExt as _, future::try_join_all};
-use image_archive::document::{
-    self, ConfigDocument, Descriptor, Manifest, OCI_CONFIG, OCI_LAYER, OCI_MANIFEST,
+use image_archive::{
+    compression::decompress,
+    document::{self, ConfigDocument, Descriptor, Manifest, OCI_CONFIG, OCI_LAYER, OCI_MANIFEST},
 };
 use model::{Digest, PushedName};
 use tokio::{net::TcpListener, sync::Notify, task::spawn_blocking, time::timeout};
 
 use super::{
-    builder::Builder,
+    builder::{Builder, BuiltImage},
     push::{new_upload, size_in_cluster},
     store::Store,
 };
@@ -40,24 +48,42 @@ struct Registry {
     store: Arc<Store>,
     cluster: ImageClient,
     name: PushedName,
-    config: Digest,
-    /// Docker asks for the digests of compressed layers, which the cluster cannot know.
-    has_all_layers: bool,
+    id: Digest,
+    kind: StoreKind,
     secret: String,
     contacted: Notify,
+    manifest: OnceLock<Bytes>,
 }
 
-/// Returns whether [`export`] gives the same manifests as the export that had this one.
-pub(super) fn has_same_form(manifest: &[u8]) -> bool {
-    let Ok(Manifest { config, layers, .. }) = document::parse(manifest) else { return false };
-    let part = |it: Descriptor| (it.digest, it.size);
-    write_manifest(part(config), layers.into_iter().map(part)) == manifest
+/// The way in which a builder keeps its layers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StoreKind {
+    /// Podman and Buildah save plain layers, and ask a registry for those before they compress them.
+    Containers,
+    /// Docker's classic store saves plain layers, but asks only for compressed ones, which the cluster cannot know. It
+    /// compresses each layer that it has never pulled or pushed, which takes about ten times as long as saving it.
+    Classic,
+    /// Docker's containerd store saves and pushes the same compressed layers, and the same manifest.
+    Containerd,
 }
 
-/// Returns the manifest of the image with this id. Each of its parts is then in the store or in the cluster.
+impl StoreKind {
+    /// Recognizes the store by an earlier manifest. `None` if [`export`] would give another form of manifest.
+    pub fn of(builder: Builder, manifest: &[u8]) -> Option<StoreKind> {
+        let Manifest { config, layers, .. } = document::parse(manifest).ok()?;
+        if builder.is_docker() && layers.iter().any(|layer| !layer.media_type.ends_with(".tar")) {
+            return Some(StoreKind::Containerd);
+        }
+        let part = |it: Descriptor| (it.digest, it.size);
+        let is_plain = write_manifest(part(config), layers.into_iter().map(part)) == manifest;
+        is_plain.then_some(if builder.is_docker() { StoreKind::Classic } else { StoreKind::Containers })
+    }
+}
+
+/// Returns the manifest of a built image. Each of its parts is then in the store or in the cluster.
 pub(super) async fn export(
-    builder: Builder,
-    id: &str,
+    (builder, kind): (Builder, StoreKind),
+    image: &BuiltImage,
     store: &Arc<Store>,
     cluster: ImageClient,
     name: &PushedName,
@@ -66,10 +92,11 @@ pub(super) async fn export(
         store: store.clone(),
         cluster,
         name: name.clone(),
-        config: format!("sha256:{}", id.trim_start_matches("sha256:")).parse().ok()?,
-        has_all_layers: matches!(builder, Builder::Buildx | Builder::Docker),
+        id: format!("sha256:{}", image.id.trim_start_matches("sha256:")).parse().ok()?,
+        kind,
         secret: new_upload().ok()?,
         contacted: Notify::new(),
+        manifest: OnceLock::new(),
     });
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.ok()?;
     let target = format!("{}/{}:latest", listener.local_addr().ok()?, registry.secret);
@@ -79,15 +106,18 @@ pub(super) async fn export(
         }
     };
     tokio::select! {
-        pushed = builder.push_to_loopback(id, &target) => pushed?,
+        pushed = builder.push_to_loopback(image.reference(), &target) => pushed?,
         _ = axum::serve(listener, router(registry.clone())).into_future() => return None,
         () = unreached => return None,
     }
-    let config = store.read(&registry.config).ok()?;
+    if kind == StoreKind::Containerd {
+        return registry.pushed_manifest();
+    }
+    let config = store.read(&registry.id).ok()?;
     let layers = document::parse::<ConfigDocument>(&config).ok()?.rootfs.diff_ids;
     let sized = async |digest: Digest| registry.size_of(&digest).await.map(|size| (digest, size)).ok_or(());
     let layers = try_join_all(layers.into_iter().map(sized)).await.ok()?;
-    Some(write_manifest((registry.config.clone(), config.len() as u64), layers.into_iter()))
+    Some(write_manifest((registry.id.clone(), config.len() as u64), layers.into_iter()))
 }
 
 fn write_manifest(config: (Digest, u64), layers: impl Iterator<Item = (Digest, u64)>) -> Vec<u8> {
@@ -113,7 +143,7 @@ fn router(registry: Arc<Registry>) -> Router {
         .route("/blobs/{digest}", head(find))
         .route("/blobs/uploads/", post(begin))
         .route("/blobs/uploads/{upload}", patch(append).put(finish))
-        .route("/manifests/latest", put(accept_manifest));
+        .route("/manifests/latest", put(accept_manifest).head(async || StatusCode::NOT_FOUND));
     let greet = async |State(registry): State<Arc<Registry>>| registry.contacted.notify_one();
     Router::new()
         .route("/v2/", get(greet))
@@ -122,6 +152,13 @@ fn router(registry: Arc<Registry>) -> Router {
 }
 
 impl Registry {
+    /// Returns the manifest that was pushed, if it belongs to the id of the build.
+    fn pushed_manifest(&self) -> Option<Vec<u8>> {
+        let manifest = self.manifest.get()?;
+        let config = document::parse::<Manifest>(manifest).ok()?.config.digest;
+        [config, Digest::of(manifest)].contains(&self.id).then(|| manifest.to_vec())
+    }
+
     fn size_in_store(&self, digest: &Digest) -> Option<u64> {
         Some(self.store.open(digest).ok()?.metadata().ok()?.len())
     }
@@ -151,10 +188,12 @@ impl Registry {
 
 async fn find(State(registry): State<Arc<Registry>>, Path(digest): Path<String>) -> Answer {
     let parsed: Digest = digest.parse().map_err(|_| StatusCode::NOT_FOUND)?;
-    let size = match (parsed == registry.config, registry.has_all_layers) {
-        (true, _) => registry.size_in_store(&parsed),
-        (false, true) => Some(1),
-        (false, false) => registry.size_of(&parsed).await,
+    let size = match registry.kind {
+        StoreKind::Classic | StoreKind::Containers if parsed == registry.id => {
+            registry.size_in_store(&parsed)
+        }
+        StoreKind::Classic => Some(1),
+        StoreKind::Containers | StoreKind::Containerd => registry.size_of(&parsed).await,
     };
     let size = size.ok_or(StatusCode::NOT_FOUND)?.to_string();
     answer(StatusCode::OK, [(header::CONTENT_LENGTH, size), (DIGEST, digest)])
@@ -179,18 +218,22 @@ async fn finish(
     body: Body,
 ) -> Answer {
     let (path, _) = registry.receive(&upload, body).await.ok_or(StatusCode::BAD_REQUEST)?;
-    let store = registry.store.clone();
-    spawn_blocking(move || store.add_decompressed(&path))
-        .await
-        .ok()
-        .flatten()
-        .ok_or(StatusCode::BAD_REQUEST)?;
+    let keep = move || {
+        let file = File::open(&path).ok()?;
+        match registry.kind {
+            StoreKind::Containerd => registry.store.add(file)?,
+            StoreKind::Classic | StoreKind::Containers => registry.store.add(decompress(file).ok()?)?,
+        }
+        fs::remove_file(&path).ok()
+    };
+    spawn_blocking(keep).await.ok().flatten().ok_or(StatusCode::BAD_REQUEST)?;
     let digest = uri.query().unwrap_or_default().replace("digest=", "").replace("%3A", ":");
     answer(StatusCode::CREATED, [(DIGEST, digest)])
 }
 
-async fn accept_manifest(manifest: bytes::Bytes) -> Answer {
-    answer(StatusCode::CREATED, [(DIGEST, Digest::of(&manifest).to_string())])
+async fn accept_manifest(State(registry): State<Arc<Registry>>, manifest: Bytes) -> Answer {
+    let digest = Digest::of(registry.manifest.get_or_init(|| manifest));
+    answer(StatusCode::CREATED, [(DIGEST, digest.to_string())])
 }
 
 fn answer<const N: usize>(status: StatusCode, headers: [(HeaderName, String); N]) -> Answer {
@@ -203,11 +246,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_manifests_with_plain_layers_have_the_same_form() {
+    fn an_earlier_manifest_shows_the_store_of_the_builder() {
         let part = |text: &str| (Digest::of(text.as_bytes()), 1);
         let plain = String::from_utf8(write_manifest(part("config"), [part("layer")].into_iter())).unwrap();
-        assert!(has_same_form(plain.as_bytes()));
-        assert!(!has_same_form(plain.replace(".tar", ".tar+gzip").as_bytes()));
-        assert!(!has_same_form(plain.replace(',', ", ").as_bytes()));
+        let kinds = |manifest: &str| {
+            [Builder::Podman, Builder::Buildx].map(|builder| StoreKind::of(builder, manifest.as_bytes()))
+        };
+        assert_eq!(kinds(&plain), [Some(StoreKind::Containers), Some(StoreKind::Classic)]);
+        assert_eq!(kinds(&plain.replace(".tar", ".tar+gzip")), [None, Some(StoreKind::Containerd)]);
+        assert_eq!(kinds(&plain.replace(',', ", ")), [None, None]);
+        assert_eq!(kinds(r#"{"schemaVersion": 2, "manifests": []}"#), [None, None]);
     }
 }

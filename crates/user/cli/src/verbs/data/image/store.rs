@@ -10,7 +10,6 @@ use std::{
 use image_archive::{
     Platforms,
     blob::{Blobs, Staging},
-    compression::decompress,
     load::{self, Image, LoadError, Loaded},
 };
 use model::Digest;
@@ -58,12 +57,11 @@ impl Store {
         Ok(images)
     }
 
-    /// Moves a file into the store, without its compression.
-    pub fn add_decompressed(&self, file: &Path) -> Option<()> {
-        let mut staging = Staging::create(file.with_extension("staging"), Staging::LIMIT_BYTES).ok()?;
-        let staged = staging.add(decompress(File::open(file).ok()?).ok()?).ok()?;
-        self.blobs.keep(&staged).ok()?;
-        fs::remove_file(file).ok()
+    /// Adds one part. Several calls may run at a time.
+    pub fn add(&self, part: impl Read) -> Option<()> {
+        let own = tempfile::tempdir_in(self.path()).ok()?;
+        let mut staging = Staging::create(own.path().join("staging"), Staging::LIMIT_BYTES).ok()?;
+        self.blobs.keep(&staging.add(part).ok()?).ok()
     }
 
     pub fn open(&self, digest: &Digest) -> Result<File, Failure> {
