@@ -36,6 +36,8 @@ pub struct Input {
     pub wanted_builds: Wanted,
     /// `--quiet-build`.
     pub hides_builds: bool,
+    /// Whether the command ends with its deploy, so that slow work for later deploys can follow that.
+    pub defers_first_pushes: bool,
     /// The services for whose readiness a first deploy does not wait.
     pub only_started: BTreeSet<ServiceKey>,
     /// The scripts that the command runs again after the apply.
@@ -77,6 +79,7 @@ impl Input {
             folder: projects.first().map_or_else(|| ".".into(), |project| project.directory.clone()),
             wanted_builds: Wanted::All,
             hides_builds: false,
+            defers_first_pushes: false,
             only_started: BTreeSet::new(),
             started_later: BTreeSet::new(),
             manifests,

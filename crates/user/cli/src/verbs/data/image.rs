@@ -6,6 +6,7 @@ mod builder;
 mod changes;
 mod exported;
 mod files;
+pub mod first_push;
 mod inputs;
 mod platforms;
 pub mod push;

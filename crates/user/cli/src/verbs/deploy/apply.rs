@@ -38,7 +38,7 @@ use crate::{
 
 pub use deployed::Deployed;
 
-pub use projects::{deploy, orphan_warning, prepare, preview, start};
+pub use projects::{Prepared, deploy, orphan_warning, prepare, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let ownership = Ownership {
@@ -48,6 +48,7 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     };
     let mut input = manifests::read_named(global, args.manifests)?;
     input.consent = args.consent;
+    input.defers_first_pushes = true;
     let client = &mut connect(global).await?;
     if !args.dry_run {
         return deploy(

@@ -100,7 +100,8 @@ pub(super) async fn run(
         let spec = &mut service.spec;
         (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
     }
-    let (ownership, warnings) = apply::prepare(client, &mut input, &Ownership::default()).await?;
+    let apply::Prepared { ownership, warnings, .. } =
+        apply::prepare(client, &mut input, &Ownership::default()).await?;
     warn_of(&warnings);
     if args.remove_orphans {
         let deployed = apply::Deployed::read(client, &input.projects).await?;

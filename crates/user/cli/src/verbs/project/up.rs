@@ -147,6 +147,7 @@ pub(super) async fn deploy(
     if !renewed.is_empty() {
         renew(client, &mut input, &ownership, &renewed).await?;
     }
+    input.defers_first_pushes = (args.detach || args.wait) && started.is_empty() && orphans.is_empty();
     let foreign_images = &input.images() - &input.buildable;
     let seconds = args.wait_timeout.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let timeout = seconds.or(args.timeout.and_then(Timeout::of_wait)).unwrap_or(DEFAULT_TIMEOUT);

@@ -14,9 +14,10 @@ use owo_colors::OwoColorize;
 pub use super::{build_plan::BuildPlan, files::push_all as push_files};
 use super::{
     build_plan::Planned,
-    builder::{Builder, tagged},
+    builder::{Builder, BuiltImage, tagged},
     changes::{self, StoreKind},
-    exported::{self, Export},
+    exported::{self, Export, is_slow_to_push},
+    first_push::FirstPush,
     push::{has_parts, load_only, name_in_cluster, push},
     store::Store,
 };
@@ -40,14 +41,23 @@ pub async fn publish(build: &Build, name: &str) -> Result<(), Failure> {
     Builder::find(&build.service).await?.publish(build, name).await
 }
 
+/// The result of a [`BuildPlan`].
+#[derive(Default)]
+pub struct Built {
+    pub warnings: Vec<String>,
+    /// Optional work for the end of the command.
+    pub first_pushes: Vec<FirstPush>,
+}
+
 impl BuildPlan {
-    /// Builds and pushes the planned images, and gives their digests to the services. Returns the warnings.
+    /// Builds and pushes the planned images, and gives their digests to the services.
     pub async fn execute(
         mut self,
         client: &Client,
         input: &mut Input,
         deployed: &Deployed,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Built, Failure> {
+        let mut result = Built { warnings: std::mem::take(&mut self.warnings), ..Built::default() };
         for Planned { namespace, build, step, .. } in &self.builds {
             match step {
                 Step::Build => check_context(build)?,
@@ -57,7 +67,7 @@ impl BuildPlan {
         }
         self.builds.retain(|planned| planned.step == Step::Build);
         if self.builds.is_empty() {
-            return Ok(self.warnings);
+            return Ok(result);
         }
         let store = Arc::new(Store::create("wharf-build-")?);
         // All images are built before the first push, so that a failed build leaves the cluster as it is.
@@ -66,7 +76,7 @@ impl BuildPlan {
             let manifest =
                 match built.iter().find(|(earlier, _)| has_same_result(&earlier.build, &planned.build)) {
                     Some((_, manifest)) => manifest.clone(),
-                    None => self.build(client, &store, planned, input).await?,
+                    None => self.build(client, &store, planned, input, &mut result.first_pushes).await?,
                 };
             built.push((planned, manifest));
         }
@@ -77,10 +87,11 @@ impl BuildPlan {
             let digest = push(&client.images(), &store, &name, manifest, Some(inputs)).await?;
             input.use_built(namespace, &build.image, &digest);
             let mut running = deployed.services.iter().map(|found| &found.service.spec.template);
-            self.warnings
+            result
+                .warnings
                 .extend(running.find_map(|running| needless_restart(build, facts, &digest, running)));
         }
-        Ok(self.warnings)
+        Ok(result)
     }
 
     /// Returns the manifest of the new image. Each of its parts is then in the store or in the cluster.
@@ -90,6 +101,7 @@ impl BuildPlan {
         store: &Arc<Store>,
         Planned { namespace, build, .. }: &Planned,
         input: &Input,
+        first_pushes: &mut Vec<FirstPush>,
     ) -> Result<Vec<u8>, Failure> {
         let (builder, name) = (self.builder(build).await?, name_in_cluster(namespace, &build.image)?);
         say(format_args!("building {} with {}", build.image.bold(), builder.program()));
@@ -101,23 +113,56 @@ impl BuildPlan {
         with_tags.options.extend(others.map(|name| format!("--tag={name}")));
         with_tags.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
         let image = builder.build(&with_tags, own.path()).await?;
-        let last = exported::find(&build.image);
-        let kind = last.as_ref().and_then(|last| StoreKind::of(builder, &last.manifest));
-        let partial = match (last, kind) {
-            (Some(Export { id, manifest, .. }), _) if id == image.id => {
-                has_parts(&client.images(), &name, &manifest).await.then_some(manifest)
+        let way = Way::of(builder, build, &image, input.defers_first_pushes);
+        let partial = match &way {
+            Way::Known(manifest) => {
+                has_parts(&client.images(), &name, manifest).await.then(|| manifest.clone())
             }
-            (Some(last), Some(kind)) if !last.was_large_change || kind == StoreKind::Containerd => {
-                Box::pin(changes::export((builder, kind), &image, store, client.images(), &name)).await
+            Way::Changes(kind) => {
+                let export = changes::export((builder, *kind), &image, store, client.images(), &name);
+                Box::pin(export).await.inspect(|_| exported::note_push(&build.image))
             }
-            (Some(_) | None, _) => None,
+            Way::Whole | Way::WholeBeforeFirstPush => None,
         };
         let manifest = match partial {
             Some(manifest) => manifest,
             None => load_only(store, &builder.export(build, &image, own.path()).await?, &name)?,
         };
         exported::remember(&build.image, &image.id, &manifest);
+        let names = (build.image.clone(), name);
+        first_pushes.extend((way == Way::WholeBeforeFirstPush).then(|| FirstPush {
+            builder,
+            image: image.untagged(),
+            names,
+        }));
         Ok(manifest)
+    }
+}
+
+/// The way in which an image leaves its builder.
+#[derive(PartialEq, Eq)]
+enum Way {
+    /// The image was exported before, with this manifest.
+    Known(Vec<u8>),
+    Changes(StoreKind),
+    Whole,
+    WholeBeforeFirstPush,
+}
+
+impl Way {
+    fn of(builder: Builder, build: &Build, image: &BuiltImage, defers_first_push: bool) -> Way {
+        let Some(Export { id, manifest, was_large_change }) = exported::find(&build.image) else {
+            return Way::Whole;
+        };
+        match StoreKind::of(builder, &manifest) {
+            _ if id == image.id => Way::Known(manifest),
+            Some(StoreKind::Classic | StoreKind::Containers) if was_large_change => Way::Whole,
+            Some(StoreKind::Classic) if defers_first_push && is_slow_to_push(&build.image, &manifest) => {
+                Way::WholeBeforeFirstPush
+            }
+            Some(kind) => Way::Changes(kind),
+            None => Way::Whole,
+        }
     }
 }
 

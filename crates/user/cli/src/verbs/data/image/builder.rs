@@ -47,6 +47,11 @@ pub(super) struct BuiltImage {
 }
 
 impl BuiltImage {
+    /// Removes the temporary tag. The classic store finds the image without it.
+    pub fn untagged(self) -> BuiltImage {
+        BuiltImage { id: self.id, own_tag: None }
+    }
+
     /// Returns the argument by which the builder finds exactly this image.
     pub fn reference(&self) -> &str {
         self.own_tag.as_ref().map_or(&self.id, |DockerTag(name)| name)

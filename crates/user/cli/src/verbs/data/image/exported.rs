@@ -6,11 +6,13 @@
 
 use std::{env, fs, path::PathBuf};
 
-use image_archive::document::{self, Manifest};
+use image_archive::document::{self, Descriptor, Manifest};
 use model::Digest;
 
 /// The end of the first line of a file, after the id.
 const LARGE_CHANGE: &str = " large";
+/// The size from which Docker's first push of an image takes more than some seconds.
+const LARGE_IMAGE_BYTES: u64 = 64 << 20;
 
 pub(super) struct Export {
     pub id: String,
@@ -34,9 +36,27 @@ pub(super) fn remember(image: &str, id: &str, manifest: &[u8]) {
     let _ = fs::write(path, [line.as_bytes(), manifest].concat());
 }
 
+/// Records that the builder has pushed an image, which compresses its layers, or that it cannot.
+pub(super) fn note_push(image: &str) {
+    let _ = marker_of_push(image).map(|path| fs::write(path, ""));
+}
+
+/// Whether an image is large, and its builder has never pushed it.
+pub(super) fn is_slow_to_push(image: &str, manifest: &[u8]) -> bool {
+    layers(manifest).iter().map(|it| it.size).sum::<u64>() > LARGE_IMAGE_BYTES
+        && marker_of_push(image).is_some_and(|path| !path.exists())
+}
+
+fn marker_of_push(image: &str) -> Option<PathBuf> {
+    Some(path(image)?.with_extension("pushed"))
+}
+
+fn layers(manifest: &[u8]) -> Vec<Descriptor> {
+    document::parse::<Manifest>(manifest).map(|it| it.layers).unwrap_or_default()
+}
+
 fn is_large_change(before: &[u8], after: &[u8]) -> bool {
-    let [before, after] =
-        [before, after].map(|it| document::parse::<Manifest>(it).map(|it| it.layers).unwrap_or_default());
+    let [before, after] = [before, after].map(layers);
     let new = after.iter().filter(|layer| before.iter().all(|it| it.digest != layer.digest));
     5 * new.map(|it| it.size).sum::<u64>() > after.iter().map(|it| it.size).sum()
 }

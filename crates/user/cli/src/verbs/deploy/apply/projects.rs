@@ -29,7 +29,10 @@ use crate::{
     exit::{Code, Failure},
     manifests::Input,
     output::{eprint, warn_of},
-    verbs::data::image::build::{self, BuildPlan},
+    verbs::data::image::{
+        build::{self, BuildPlan, Built},
+        first_push::{self, FirstPush},
+    },
     wait::WaitTarget,
 };
 
@@ -40,8 +43,8 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let head = Head::of(&input, ownership)?;
-    let (ownership, mut warnings) = prepare(client, &mut input, ownership).await?;
+    let Prepared { ownership, mut warnings, head, first_pushes } =
+        prepare(client, &mut input, ownership).await?;
     let with_hooks = input.manifests.services().filter(|service| service.spec.template.has_hooks()).count();
     let only_started = std::mem::take(&mut input.only_started);
     let on_write = local_data::on_write_volumes(&input);
@@ -63,7 +66,19 @@ pub async fn deploy(
     if result.is_ok() {
         warn_of(&local_data::split_writes(client, &on_write).await);
     }
+    if result.as_ref().is_ok_and(|code| code.is_deployed()) {
+        first_push::run_all(client, first_pushes).await;
+    }
     result
+}
+
+/// The facts about a deploy that are known before its apply.
+pub struct Prepared {
+    /// The ownership of the command, with the inactive services and the origins of its projects.
+    pub ownership: Ownership,
+    pub warnings: Vec<String>,
+    head: Option<Head>,
+    first_pushes: Vec<FirstPush>,
 }
 
 /// Does all that precedes an apply: adapts the projects to the cluster, and builds and pushes their images.
@@ -71,27 +86,27 @@ pub async fn prepare(
     client: &mut Client,
     input: &mut Input,
     ownership: &Ownership,
-) -> Result<(Ownership, Vec<String>), Failure> {
-    let (ownership, mut warnings, deployed) = adapt(client, input, ownership, Mode::Apply).await?;
-    let builds = plan_builds(client, input, &ownership, &deployed).await?;
+) -> Result<Prepared, Failure> {
+    let (prepared, deployed) = adapt(client, input, ownership, Mode::Apply).await?;
+    let builds = plan_builds(client, input, &prepared.ownership, &deployed).await?;
     let has_temporary_files = !unpushed(input).is_empty();
-    let pushing = push_images(client, input, builds, &ownership, &deployed);
-    warnings.extend(if has_temporary_files { build::interruptible(pushing).await? } else { pushing.await? });
-    Ok((ownership, warnings))
+    let pushing = push_images(client, input, builds, prepared, &deployed);
+    if has_temporary_files { build::interruptible(pushing).await } else { pushing.await }
 }
 
-/// Builds and pushes all images. Returns warnings.
+/// Builds and pushes all images.
 async fn push_images(
     client: &mut Client,
     input: &mut Input,
     builds: BuildPlan,
-    ownership: &Ownership,
+    mut prepared: Prepared,
     deployed: &Deployed,
-) -> Result<Vec<String>, Failure> {
-    let warnings = builds.execute(client, input, deployed).await?;
-    settle_owners(client, input, ownership, deployed).await?;
+) -> Result<Prepared, Failure> {
+    let Built { warnings, first_pushes } = builds.execute(client, input, deployed).await?;
+    settle_owners(client, input, &prepared.ownership, deployed).await?;
     build::push_files(client, input).await?;
-    Ok(warnings)
+    prepared.warnings.extend(warnings);
+    Ok(Prepared { first_pushes, ..prepared })
 }
 
 /// Gives new mounts to the users of their containers where they need it. Only nodes know the users of images.
@@ -131,10 +146,10 @@ async fn plan_builds(
 
 /// Like [`deploy`], for a caller that listens for signals and waits by itself. Returns the targets to wait for.
 pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarget>, Failure> {
-    let (ownership, mut warnings, deployed) =
-        adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
-    let builds = plan_builds(client, &input, &ownership, &deployed).await?;
-    warnings.extend(push_images(client, &mut input, builds, &ownership, &deployed).await?);
+    let (prepared, deployed) = adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
+    let builds = plan_builds(client, &input, &prepared.ownership, &deployed).await?;
+    let Prepared { ownership, warnings, .. } =
+        push_images(client, &mut input, builds, prepared, &deployed).await?;
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
     Ok(execution::show_and_apply(client, &mut deployment, None).await?.targets())
@@ -146,7 +161,8 @@ pub async fn preview(
     mut input: Input,
     ownership: &Ownership,
 ) -> Result<Deployment, Failure> {
-    let (ownership, warnings, deployed) = adapt(client, &mut input, ownership, Mode::DryRun).await?;
+    let (Prepared { ownership, warnings, .. }, deployed) =
+        adapt(client, &mut input, ownership, Mode::DryRun).await?;
     let has_secrets = input.projects.iter().flat_map(|it| &it.objects).any(|it| it.kind() == Kind::Secret);
     // The caller has read the namespace, and a dry run needs a further permission only for secrets.
     let explain = |failure: Failure| match has_secrets && failure.error().is_denied {
@@ -182,14 +198,13 @@ fn unpushed(input: &Input) -> Vec<String> {
     input.builds().map(|(_, build)| &build.image).chain(of_files).cloned().collect()
 }
 
-/// Refuses projects that cannot run, and adapts the others to the services and volumes of the cluster. Returns the
-/// ownership with that of the projects, warnings, and what is deployed.
+/// Refuses projects that cannot run, and adapts the others to the services and volumes of the cluster.
 async fn adapt(
     client: &mut Client,
     input: &mut Input,
     ownership: &Ownership,
     mode: Mode,
-) -> Result<(Ownership, Vec<String>, Deployed), Failure> {
+) -> Result<(Prepared, Deployed), Failure> {
     input.check_obstacles()?;
     if ownership.is_atomic {
         crate::verbs::deploy::release::require_support(client).await?;
@@ -212,7 +227,8 @@ async fn adapt(
         ownership.of_orphans = orphans.iter().find_map(|it| it.annotations.get(ANNOTATION)).cloned();
         warnings.extend(orphans.iter().filter(|_| !ownership.prune).map(|it| orphan_warning(&it.key)));
     }
-    match Head::of(input, &ownership)? {
+    let head = Head::of(input, &ownership)?;
+    match &head {
         Some(head) if mode == Mode::Apply => head.check_early(client, input).await?,
         Some(head) => drop(head.check(client).await?),
         None => {}
@@ -248,7 +264,7 @@ async fn adapt(
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
     note_new_networks(input, &deployed);
-    Ok((ownership, warnings, deployed))
+    Ok((Prepared { ownership, warnings, head, first_pushes: Vec::new() }, deployed))
 }
 
 /// Docker refuses an external network that does not exist, which reveals a wrong name.
