@@ -71,6 +71,18 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
             in_network_of(engine.into(), || measure(Ipv4Addr::LOCALHOST.into(), new, deploy))
         );
     }
+    // A new runner has another checkout, no cache of wharf or of the builder, and no open connection.
+    sh("echo 'x-wharf: {builds: reuse}' >>compose.yaml");
+    let on_new_runner = |_| {
+        sh(&format!(
+            "rm -rf /run/user/0/* {HOME}/.cache; find . -exec touch {{}} +; docker builder prune -af
+            docker images --format '{{{{.Repository}}}}:{{{{.Tag}}}}' | grep shop | xargs -r docker rmi"
+        ));
+        let (output, took) = far("wharf up -d");
+        assert!(!output.contains("building"), "{output}");
+        took
+    };
+    println!("wharf, unchanged on a new runner: {:.1?}", Vec::from_iter((0..rounds).map(on_new_runner)));
     Ok(())
 }
 

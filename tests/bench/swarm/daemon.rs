@@ -22,10 +22,10 @@ pub(crate) const DOCKERD: &str = "/usr/sbin/dockerd";
 const CGROUP: &str = "wharf-bench-swarm";
 
 /// The script of the first process in the namespaces. It provides a loopback interface for the swarm, and an empty
-/// `/run`, so that dockerd does not find another containerd.
+/// `/run`, so that dockerd does not find another containerd. The user can give further options.
 const SCRIPT: &str = "\
 ip link set lo up && mount -t tmpfs tmpfs /run && exec dockerd --host \"$0\" --data-root \"$1/data\" \
---cgroup-parent \"/$2\"";
+--cgroup-parent \"/$2\" $WHARF_DOCKERD_OPTIONS";
 
 #[derive(Debug)]
 pub(crate) struct Daemon {

@@ -48,7 +48,18 @@ fn check(builder: &str, engine: &str) {
     assert_eq!(deploy("rm -r /srv/.cache/wharf").trim(), "1 three 3");
     assert_eq!(deploy("echo more >>large").trim(), "0 three 4");
     assert_eq!(deploy("echo after a large change >page").trim(), "1 after a large change 5");
-    assert!(!sh("$BUILDER images").contains("127.0.0.1"));
+    if builder == "docker" {
+        // The first edit of a large image does not wait until Docker has compressed it.
+        assert_eq!(
+            deploy("rm -r /srv/.cache/wharf; head -c 60M /dev/zero >>large").trim(),
+            "1 after a large change 6"
+        );
+        assert_eq!(deploy("echo first >page").trim(), "1 first 7");
+        assert!(sh("cat /srv/log").contains("Docker compresses"));
+        assert_eq!(deploy("echo second >page").trim(), "0 second 8");
+    }
+    let images = sh("$BUILDER images");
+    assert!(!images.contains("127.0.0.1") && !images.contains("wharf-build"), "{images}");
     // Docker leaves its folder mounted.
     sh("[ ! -e /run/docker.pid ] || { kill $(cat /run/docker.pid); umount --lazy /srv/docker; }");
     cluster.end();
