@@ -6,6 +6,7 @@ pub mod builds;
 pub mod commits;
 pub mod order;
 pub mod owners;
+pub mod removal;
 pub mod services;
 pub mod variables;
 

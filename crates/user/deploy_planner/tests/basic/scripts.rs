@@ -8,10 +8,11 @@ use compose::{Build, Dockerfile};
 use deploy_planner::{
     builds::{self, Facts, Step, Tag, Wanted},
     commits::{self, Relation},
+    removal,
     services::{self, Dialect, Existing, Options, Selection},
     variables,
 };
-use model::{Digest, Millis, ServiceDeclaration, Timestamp};
+use model::{Digest, Millis, Name, ServiceDeclaration, ServiceKey, Timestamp};
 
 fn check(name: &str, plan: impl Fn(&str) -> Vec<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/scripts/{name}.txt"));
@@ -126,6 +127,58 @@ fn existing_services_are_treated() {
             }
         }
         vec![format!("{:?}", services::treatment(&service, &options))]
+    });
+}
+
+fn key(name: &str) -> ServiceKey {
+    ServiceKey { namespace: Name::new("shop").unwrap(), name: Name::new(name).unwrap() }
+}
+
+fn deployed(text: &str) -> removal::Deployed {
+    let parts = Vec::from_iter(text.split('/'));
+    let relation = match parts[1] {
+        "known" => removal::Relation::Known,
+        "placeholder" => removal::Relation::Placeholder,
+        "orphan" => removal::Relation::Orphan,
+        "foreign" => removal::Relation::Foreign,
+        run => removal::Relation::RunOf(key(run.strip_prefix("run-of-").unwrap())),
+    };
+    let volumes = parts.get(2).map(|name| Name::new(name).unwrap()).into_iter().collect();
+    removal::Deployed {
+        key: key(parts[0]),
+        relation,
+        volumes,
+        application: parts.get(3).map(ToString::to_string),
+    }
+}
+
+#[test]
+fn removals_are_planned() {
+    check("removal", |line| {
+        let (command, all) = line.split_once(": ").unwrap();
+        let [uploads, data] = ["uploads", "data"].map(|name| Name::new(name).unwrap());
+        let mut request = removal::Request {
+            selected: [key("web"), key("db")].into(),
+            volumes: vec![uploads.clone(), data],
+            owns_namespace: true,
+            ..Default::default()
+        };
+        for word in command.split(' ').skip(1) {
+            match word {
+                "web" => {
+                    request.selected = [key("web")].into();
+                    request.volumes_of_named = Some([uploads.clone()].into());
+                }
+                "--remove-orphans" => request.remove_orphans = true,
+                "--namespace" => request.owns_namespace = false,
+                _ => panic!("{word:?} is no argument of down"),
+            }
+        }
+        let plan = removal::plan(&request, &Vec::from_iter(all.split(' ').map(deployed)));
+        let services = plan.services.iter().map(|key| format!("delete service {}", key.name));
+        let volumes = plan.volumes.iter().map(|name| format!("delete volume {name}"));
+        let orphans = plan.kept_orphans.iter().map(|key| format!("keep orphan {}", key.name));
+        services.chain(volumes).chain(orphans).collect()
     });
 }
 

@@ -9,6 +9,7 @@ use client::{
     volumes,
 };
 use compose::Translation;
+use deploy_planner::removal::{self, Relation};
 use manifest::Manifests;
 use model::{
     Declaration, FeatureLevel, Millis, Mode as Kind, Name, Service, ServiceDeclaration,
@@ -133,25 +134,10 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
 impl Removal {
     async fn of_files(client: &mut Client, mut input: Input, args: &args::Down) -> Result<Removal, Failure> {
         let deployed = Deployed::read(client, &input.projects).await?;
-        let mut removal = Removal::default();
+        let mut volumes = Vec::new();
         for project in &input.projects {
             warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
-            removal.volumes.extend(own_volumes(project, &deployed));
-            for orphan in deployed.orphans(project) {
-                match args.remove_orphans {
-                    true => drop(removal.services.insert(orphan.key.clone())),
-                    false => warn_of(&[apply::orphan_warning(&orphan.key)]),
-                }
-            }
-            // Earlier releases have declared services of inactive profiles without replicas for `compose run`.
-            let inactive = deployed.services.iter().map(|found| &found.service).filter(|service| {
-                project.inactive.contains(&service.key.name)
-                    && service.spec.mode == Kind::Replicated
-                    && service.spec.replicas == 0
-            });
-            removal.services.extend(
-                inactive.filter(|_| args.services.named.is_empty()).map(|service| service.key.clone()),
-            );
+            volumes.push(volumes_of(project, &deployed));
         }
         let mut named = args.services.named.clone();
         if !named.is_empty() {
@@ -164,22 +150,22 @@ impl Removal {
             let declared =
                 keys.into_iter().filter(|key| input.manifests.services().any(|service| service.key == *key));
             input.select(&Vec::from_iter(declared.map(|key| key.name.into())), Dependencies::Omitted)?;
-            let services = Vec::from_iter(
-                input.manifests.services().filter_map(|service| deployed.service(&service.key)),
-            );
-            let templates = services
-                .iter()
-                .map(|service| &*service.spec)
-                .chain(input.manifests.services().map(|service| &service.spec));
-            let mounted = BTreeSet::from_iter(templates.flat_map(|spec| spec.template.volumes()));
-            removal.volumes.retain(|name| mounted.contains(name));
         }
-        removal.services.extend(input.manifests.services().map(|service| service.key.clone()));
-        let runs = deployed.services.iter().map(|found| &found.service).filter(|job| {
-            job.run_of()
-                .is_some_and(|key| removal.services.contains(&key) || named.is_empty() && args.remove_orphans)
-        });
-        removal.services.extend(Vec::from_iter(runs.map(|job| job.key.clone())));
+        let mut removal = Removal::default();
+        for (project, volumes) in input.projects.iter().zip(volumes) {
+            let mounted = input.manifests.services().flat_map(|service| service.spec.template.volumes());
+            let request = removal::Request {
+                selected: input.manifests.services().map(|service| service.key.clone()).collect(),
+                volumes_of_named: (!named.is_empty()).then(|| mounted.cloned().collect()),
+                volumes,
+                owns_namespace: project.owns_namespace,
+                remove_orphans: args.remove_orphans,
+            };
+            let plan = removal::plan(&request, &relations(project, &deployed));
+            warn_of(&Vec::from_iter(plan.kept_orphans.iter().map(apply::orphan_warning)));
+            removal.services.extend(plan.services);
+            removal.volumes.extend(plan.volumes);
+        }
         if let Some(which) = args.rmi {
             removal.images = images_of(&input, which, server_level(client).await?)?;
         }
@@ -246,27 +232,32 @@ fn images_of(
     Ok(requests)
 }
 
-/// Returns the volumes that Compose would delete, unless they may be those of another project.
-///
-/// Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
-/// after the project, a volume counts only if the project's services mount it, and their application has no others.
-fn own_volumes(project: &Translation, deployed: &Deployed) -> Vec<Name> {
-    let named = project.named_volumes.iter().filter(|named| !named.is_external);
-    let mut names: Vec<Name> = named.map(|named| named.volume.clone()).collect();
+/// Returns the volumes that Compose would delete.
+fn volumes_of(project: &Translation, deployed: &Deployed) -> Vec<Name> {
+    let named = project.named_volumes.iter().filter(|named| !named.is_external).map(|named| &named.volume);
     let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
-    names.extend(existing.filter(|name| is_anonymous_of(project, name)).cloned());
-    if project.owns_namespace {
-        return names;
-    }
-    let services = deployed.services.iter().map(|found| found.service.clone());
-    let (declared, others): (Vec<Service>, Vec<Service>) =
-        services.partition(|it| project.knows(it.key.name.as_str()));
-    let application = |service: &Service| service.annotations.get(apply::ANNOTATION).cloned();
-    let is_alone = |service: &&Service| others.iter().all(|other| application(other) != application(service));
-    names.retain(|name| {
-        declared.iter().filter(is_alone).any(|own| own.spec.template.volumes().contains(name))
-    });
-    names
+    named.chain(existing.filter(|name| is_anonymous_of(project, name))).cloned().collect()
+}
+
+fn relations(project: &Translation, deployed: &Deployed) -> Vec<removal::Deployed> {
+    let orphans = deployed.orphans(project);
+    let describe = |service @ Service { key, spec, .. }: &Service| {
+        let is_empty = spec.mode == Kind::Replicated && spec.replicas == 0;
+        let relation = match service.run_of() {
+            Some(owner) => Relation::RunOf(owner),
+            None if is_empty && project.inactive.contains(&key.name) => Relation::Placeholder,
+            None if project.knows(key.name.as_str()) => Relation::Known,
+            None if orphans.iter().any(|orphan| orphan.key == *key) => Relation::Orphan,
+            None => Relation::Foreign,
+        };
+        removal::Deployed {
+            key: key.clone(),
+            relation,
+            application: service.annotations.get(apply::ANNOTATION).cloned(),
+            volumes: spec.template.volumes().into_iter().cloned().collect(),
+        }
+    };
+    deployed.services.iter().map(|found| describe(&found.service)).collect()
 }
 
 /// Stops services before their deletion if their order, their time or their hooks matter, because that stops all at once,
