@@ -10,8 +10,9 @@ use std::{
 };
 
 use model::{
-    Content, ContentId, EnvValue, Mount, MountedValues, ObjectKey, ReplicaTemplate, ServiceKey, TextPart,
-    TextTemplate, Timestamp, ValueRef, ValueSet, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
+    Content, ContentId, EnvValue, Mount, MountedValues, ObjectKey, Release, ReleaseState, ReplicaTemplate,
+    ServiceKey, TextPart, TextTemplate, Timestamp, ValueRef, ValueSet, ValueSetDeclaration, ValueSetKey,
+    ValueSetKind, Values,
     value_set::{MAX_SET_BYTES, UNNAMED, file_and_folder, size_of, url_encoded},
 };
 use store::{Command, PutValueSet, State, ValueSets};
@@ -93,8 +94,15 @@ impl<C: Codec> Manager<C> {
             let mut template = current.clone();
             errors.extend(sets.resolve(state, key, &mut template, Scope::Declared));
             if template != *current {
+                // New values alone must not take a service out of an atomic release that may yet fail.
+                let is_released = |release: &Arc<Release>| {
+                    release.options.atomic.is_some()
+                        && release.state != ReleaseState::TakingBack
+                        && release.changes().any(|part| part.key == *key)
+                };
+                let stays = declared.is_empty() && state.open_releases().any(is_released);
                 let apply = store::Apply {
-                    release: self.next_release(),
+                    release: self.next_release().filter(|_| !stays),
                     ..self.template_change(now, service, template)
                 };
                 commands.push((key.clone(), Command::Apply(apply)));
@@ -197,6 +205,15 @@ const MAX_VARIABLE_BYTES: usize = 120 << 10;
 const MAX_FILE_BYTES: usize = MAX_SET_BYTES;
 
 impl DeclaredSets {
+    /// Returns stored sets with their current contents.
+    pub(crate) fn current(state: &State, keys: impl Iterator<Item = ValueSetKey>) -> DeclaredSets {
+        let entry = |key: ValueSetKey| {
+            let (set, content) = state.value_sets().get(&key).zip(state.value_sets().current(&key))?;
+            Some((key, (set.content, content.values.clone())))
+        };
+        DeclaredSets(keys.filter_map(entry).collect())
+    }
+
     /// Sets the contents of the configs and secrets that a template uses, as they are after the request. Returns an
     /// error for each use that is impossible.
     pub(crate) fn resolve(

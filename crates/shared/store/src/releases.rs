@@ -30,6 +30,12 @@ impl State {
         self.releases().rfind(|release| release.service(service).is_some())
     }
 
+    /// Whether the leader is writing the commands that take back a change of a service.
+    pub(crate) fn is_being_taken_back(&self, service: &ServiceKey) -> bool {
+        let mut failing = self.open_releases().filter(|release| release.state == ReleaseState::Failing);
+        failing.any(|release| release.changes().any(|part| part.key == *service))
+    }
+
     /// Iterates over the releases that a new one supersedes: it declares a service that they are changing, or any of
     /// their services if they change none.
     pub fn superseded_by(&self, new: &Release) -> impl Iterator<Item = &Arc<Release>> {

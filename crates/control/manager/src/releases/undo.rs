@@ -6,14 +6,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Desired, LastRelease, ObjectKey, Release, ReleaseState, Replica, Revision, RevisionStatus, Service,
-    ServiceKey, Timestamp, ValueSet, listing::first_few,
+    Desired, LastRelease, ObjectKey, Release, ReleaseState, Replica, ReplicaTemplate, Revision,
+    RevisionStatus, Service, ServiceKey, Timestamp, ValueSet, listing::first_few,
 };
 use store::{Apply, Command, PutValueSet, Rejected, State};
 
 use crate::{
     Codec, Manager, RequestError,
     requests::{Change, ObjectChange},
+    value_sets::{DeclaredSets, Scope},
 };
 
 /// The effects of an undo that a user has to accept.
@@ -144,19 +145,41 @@ impl<C: Codec> Manager<C> {
             author: self.author(),
             at,
         };
-        let settings = release.replaced.as_ref().map(|old| {
-            Command::Apply(Apply {
+        let template = with_later_values(self.proposed_state(), service, release, earlier);
+        let change = self.template_change(at, service, template.clone());
+        let apply = match &release.replaced {
+            Some(old) => Some(Apply {
                 labels: old.labels.clone(),
                 annotations: old.annotations.clone(),
-                spec: old.spec.with_template((*earlier.template).clone()),
+                spec: old.spec.with_template(template),
                 schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
                 stays_stopped: false,
                 keeps_exposure: earlier.exposure.is_some(),
-                ..self.template_change(at, service, (*earlier.template).clone())
-            })
-        });
-        [undo].into_iter().chain(settings).collect()
+                ..change
+            }),
+            None => (template != *earlier.template).then_some(change),
+        };
+        [undo].into_iter().chain(apply.map(Command::Apply)).collect()
     }
+}
+
+/// Returns the earlier template with the values that users have set during the release, such as a rotated password.
+fn with_later_values(
+    state: &State,
+    service: &Service,
+    release: &LastRelease,
+    earlier: &Revision,
+) -> ReplicaTemplate {
+    let released =
+        state.revision(&service.key, release.to).into_iter().flat_map(|it| it.template.value_refs());
+    let changed = released.filter_map(|used| {
+        let set = state.value_sets().get(&used.set(&service.key.namespace))?;
+        (set.version.0 > release.number && used.content != Some(set.content)).then(|| set.key.clone())
+    });
+    let mut template = (*earlier.template).clone();
+    let errors =
+        DeclaredSets::current(state, changed).resolve(state, &service.key, &mut template, Scope::Declared);
+    if errors.is_empty() { template } else { (*earlier.template).clone() }
 }
 
 /// Returns the changes of the configs and secrets that still have the values which the release gave to a service.

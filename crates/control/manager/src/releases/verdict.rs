@@ -5,8 +5,8 @@
 
 use certificates::status::{self, Phase};
 use model::{
-    FailureKind, Millis, Mode, OnFailure, ReleaseFailure, ReleasedService, RolloutPhase, Route, Service,
-    ServiceKey, Timestamp, WaitingOn,
+    FailureKind, Millis, Mode, OnFailure, ReleaseFailure, ReleasedService, RevisionStatus, RolloutPhase,
+    Route, Service, ServiceKey, Timestamp, WaitingOn,
 };
 
 use crate::{Codec, Manager};
@@ -42,8 +42,22 @@ impl<C: Codec> Manager<C> {
             Some(_) | None if part.is_changed() => return Verdict::Doubtful(unapplied, PATIENCE_WITH_NODES),
             Some(_) | None => return replaced,
         };
-        if service.deleting_since.is_some() || service.rollout.to != part.revision {
+        if service.deleting_since.is_some() {
             return replaced;
+        }
+        if service.rollout.to != part.revision {
+            let revision = |number| self.proposed_state().revision(&part.key, number);
+            // A restart or a new secret continues the release. An undo returns to an earlier revision.
+            let continues = part.is_changed()
+                && service.last_release.as_ref().is_some_and(|last| last.to == part.revision)
+                && revision(service.rollout.to).is_some_and(|next| next.generation > part.generation);
+            if !continues {
+                return replaced;
+            }
+            if let Some(RevisionStatus::Failed { reason }) = revision(part.revision).map(|own| &own.status) {
+                let reason = format!("revision {} failed: {reason}", part.revision);
+                return Verdict::Failed(failure(FailureKind::RolledBack, reason));
+            }
         }
         match self.rollout_verdict(service, now) {
             Verdict::Done if part.is_changed() => self.change_verdict(service),

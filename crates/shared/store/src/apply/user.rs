@@ -109,7 +109,9 @@ impl State {
             next.runs.scheduled_until =
                 next.runs.scheduled_until.max(apply.schedule_from.unwrap_or_default());
         }
-        let is_migrated = baseline(&service) == Some(revision);
+        // The leader returns to an older image with newer secrets. That image must not migrate the newer data.
+        let is_return = apply.release.is_none() && self.is_being_taken_back(&key);
+        let is_migrated = is_return || baseline(&service) == Some(revision);
         if !keeps_run {
             next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
         }
@@ -129,7 +131,7 @@ impl State {
         {
             changes.nodes.extend(self.nodes_with_replicas(&key));
         }
-        let stages = if service.instruction.halts() { Stages::Skip } else { Stages::Follow };
+        let stages = if is_return || service.instruction.halts() { Stages::Skip } else { Stages::Follow };
         next.rollout.stage = self.next_stage(&next, revision, stages);
         self.start_rollout(next, revision, apply.at);
         let rollout = revision != service.revision;
