@@ -52,7 +52,9 @@ impl<C: Codec> Manager<C> {
         let consent = Consent { deletes: number.is_some(), downgrades };
         let mut change = self.return_change(at, state.services_in(&named.namespace), found, consent)?;
         let is_whole = |it: &&Arc<Release>| it.changes().all(|part| part.key.namespace == named.namespace);
-        if let Some(stored) = state.release(found).filter(is_whole) {
+        if let Some(stored) =
+            state.release(found).filter(is_whole).filter(|it| it.state != ReleaseState::TakenBack)
+        {
             let undone = Release { remark: None, ..stored.with_state(ReleaseState::Undone, at) };
             change.commands.push(Command::PutRelease(undone));
         }

@@ -11,7 +11,9 @@ use client::{
     views::{self, to_json},
     wait::releases,
 };
-use model::{FeatureLevel, Name, ObjectKey, Release, ReleaseState, ServiceKey, ValueSetKey};
+use model::{
+    FeatureLevel, Name, ObjectKey, Release, ReleaseState, ServiceKey, ValueSetKey, listing::first_few,
+};
 use proto::v1::{self, apply_result::Outcome};
 
 use crate::{
@@ -38,23 +40,69 @@ pub async fn history(client: &mut Client, namespace: &Name, options: &ListOption
     Ok(Code::Done)
 }
 
-/// Returns a service that a release has changed last. Without a number, the release is the newest one with changes.
+/// Returns a service that the newest release of a namespace has changed. `number` has to be that of this release.
+///
+/// Later releases need what an earlier one has created. In Helm and Kamal, the number names the release to return to.
 pub async fn service_of(
     client: &mut Client,
     namespace: &Name,
     number: Option<u64>,
 ) -> Result<ServiceKey, Failure> {
-    let services = query::status(client, StatusQuery::namespace(namespace)).await?.services;
-    let lasting = services
-        .into_iter()
-        .map(|found| found.service)
-        .filter(|it| client::amend::check_changeable(it).is_ok() && it.run_of().is_none());
-    let changed = lasting.filter_map(|service| Some((service.last_release?.number, service.key)));
-    let newest = changed.filter(|(last, _)| number.is_none_or(|number| number == *last)).max();
-    newest.map(|(_, key)| key).ok_or_else(|| {
-        Failure::new(format!("no service of namespace {namespace} has this release as its last one"))
-            .help(format!("`wharf rollout history -n {namespace}` lists them; to return further, deploy the older commit"))
-    })
+    let query = StatusQuery { releases_from: Some(0), ..StatusQuery::namespace(namespace) };
+    let status = query::status(client, query).await?;
+    let services = status.services.iter().map(|found| &found.service);
+    let lasting = services.filter(|it| client::amend::check_changeable(it).is_ok() && it.run_of().is_none());
+    let newest =
+        lasting.filter_map(|service| Some((service.last_release.as_ref()?.number, &service.key))).max();
+    let listing = format!("`wharf rollout history -n {namespace}` lists the releases");
+    let Some((last, service)) = newest else {
+        return Err(Failure::new(format!("namespace {namespace} has no release to take back")).help(listing));
+    };
+    let is_back = |it: &Release| matches!(it.state, ReleaseState::TakenBack | ReleaseState::Undone);
+    let (message, wanted) = match number {
+        Some(number) if number != last => {
+            (format!("only the last release, {last}, can be taken back"), status.release(number))
+        }
+        None if status.release(last).is_some_and(is_back) => {
+            let mut good = status.releases.iter().rev().filter(|it| it.state == ReleaseState::Succeeded);
+            (
+                format!("the last release, {last}, was taken back already"),
+                good.find(|it| !way_to(it, &status).is_empty()),
+            )
+        }
+        Some(_) | None => return check_deleted(&status, last, service).map(|()| service.clone()),
+    };
+    let way = wanted.map(|it| (it.number, way_to(it, &status))).filter(|(_, way)| !way.is_empty());
+    let advice =
+        way.map(|(number, way)| format!("to return to release {number}, deploy its commit, or run: {way}"));
+    Err(Failure::new(format!("{message}; nothing was changed")).help(advice.unwrap_or(listing)))
+}
+
+/// Refuses an undo that would leave a project without a service which the release has deleted or renamed.
+fn check_deleted(status: &ClusterStatus, number: u64, service: &ServiceKey) -> Result<(), Failure> {
+    let Some(release) = status.release(number) else { return Ok(()) };
+    let is_related = |it: &&Release| it.services.iter().any(|part| release.service(&part.key).is_some());
+    let mut earlier =
+        status.releases.iter().filter(|it| it.number < number && it.state == ReleaseState::Succeeded);
+    let before = earlier.rfind(is_related).into_iter().flat_map(|it| &it.services).map(|part| &part.key);
+    let deleted = Vec::from_iter(before.filter(|key| status.service(key).is_none()));
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    let message = format!("an undo cannot bring back {}; nothing was changed", first_few(deleted, 5));
+    Err(Failure::new(message).help(format!(
+        "deploy the earlier commit, or take back the rest with `wharf rollout undo {service} --release={number}`"
+    )))
+}
+
+/// Returns the commands that give the services of a release its revisions again.
+fn way_to(release: &Release, status: &ClusterStatus) -> String {
+    let differing = release.services.iter().filter(|part| {
+        let present = status.service(&part.key).map(|found| &found.service);
+        present.is_some_and(|it| it.revision != part.revision && !it.spec.is_job())
+    });
+    Vec::from_iter(differing.map(|part| format!("wharf rollout undo {} --to {}", part.key, part.revision)))
+        .join("; ")
 }
 
 /// Waits until the leader has ended an atomic release. Returns its result, and the release if it has succeeded.

@@ -113,7 +113,7 @@ impl Head {
         match order(relation, self.commit.at, known.or(stated)) {
             Order::Older if self.refuses_older => {
                 let message =
-                    format!("not deployed: the newer commit {running} came before {}", self.commit.id);
+                    format!("not deployed: commit {} is older than {running}, which runs", self.commit.id);
                 Err(Failure::new(message)
                     .help("to go back, revert it or omit --refuse-older")
                     .code(Code::Superseded))
