@@ -133,11 +133,16 @@ impl State {
         let uses = |service: &ServiceKey, template: &ReplicaTemplate| {
             template.value_refs().any(|used| used.set(&service.namespace) == *set)
         };
+        // The next deploy of a project needs its variables, which often exist nowhere else.
+        let has_variables = self.level() >= model::FeatureLevel::VARIABLES
+            && self.value_sets().get(set).is_some_and(|set| set.has_variables());
         let services = self.services().filter(|service| service.key.namespace == set.namespace);
         let using = services.filter(|service| service.deleting_since.is_none()).filter(move |service| {
             let runs = self.revision(&service.key, service.revision);
             uses(&service.key, &service.spec.template)
                 || runs.is_some_and(|revision| uses(&service.key, &revision.template))
+                || has_variables
+                    && service.annotations.get(ValueSet::VARIABLES).is_some_and(|it| it == set.name.as_str())
                 || routes_use(&service.spec, set)
                 || set.kind == ValueSetKind::Secret
                     && self

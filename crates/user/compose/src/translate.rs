@@ -117,11 +117,16 @@ pub fn translate(
     let mut assembler = Assembler::new(&context, unpruned);
     let documents = assembler.documents();
     // The parser would also report the consequences of earlier errors.
-    let workloads = if report.has_errors() {
+    let mut workloads = if report.has_errors() {
         Vec::new()
     } else {
         validation::parse(&documents, &context.namespace, &report)
     };
+    if let Some(secret) = root.get(extension::KEY).and_then(|own| own.text_at("variables")) {
+        for service in workloads.iter_mut().filter_map(model::Declaration::as_service_mut) {
+            service.annotations.insert(model::ValueSet::VARIABLES.to_owned(), secret.to_owned());
+        }
+    }
     let Assembler { storage, images, sets, traefik, .. } = assembler;
     let (data_folders, named_volumes) = storage.origins(&context);
     Ok(Translation {
