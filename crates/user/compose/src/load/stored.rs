@@ -74,6 +74,12 @@ pub(super) fn add(
         );
         context.error(&setting.at, message, help);
     }
+    let overridden = values.iter().filter(|(name, value)| shell.text(name).is_some_and(|own| own != *value));
+    let overridden = Vec::from_iter(overridden.map(|(name, _)| name));
+    if !overridden.is_empty() {
+        let message = format!("the shell overrides {} of the secret {secret}", first_few(overridden, 5));
+        context.warn(&setting.at, message, "a deploy from another machine returns to the stored values");
+    }
     let (mut interpolated, source) = (Variables::default(), format!("the secret {secret}"));
     for (name, value) in values {
         interpolated.set(name.clone(), shell.text(&name).unwrap_or(&value).to_owned(), &source);

@@ -114,6 +114,12 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let response = client.apply(request).await?.into_inner();
     let result = response.value_sets.first().ok_or_else(|| levels::unsupported(levels::VALUE_SETS))?;
     say(format_args!("{key} {}", plan::coloured(result.outcome())));
+    if key.kind == ValueSetKind::Secret && result.outcome() == v1::apply_result::Outcome::Changed {
+        let found = value_sets::get(client, &key).await.ok();
+        if found.is_some_and(|found| value_sets::set(&found.status).is_ok_and(|set| set.has_variables())) {
+            warn_of(&["a project gets these variables at its next deploy, such as `wharf up -d`"]);
+        }
+    }
     let mut targets = Vec::new();
     for result in response.affected {
         let change = ServiceChange::read(result, None)?;

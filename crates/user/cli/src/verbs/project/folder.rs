@@ -28,6 +28,8 @@ enum Unnamed {
     List,
     /// The project, as in Compose.
     Project,
+    /// The project, even before it is deployed.
+    NewProject,
 }
 
 /// Returns the options for a command in the current folder. Errors are left to the command itself.
@@ -48,9 +50,13 @@ pub async fn options(global: &Global, verb: &Verb) -> Option<Global> {
     let is_named = |known: &BTreeSet<String>| {
         words.iter().filter_map(|it| short_name(it)).any(|it| known.contains(it.as_str()))
     };
-    let is_implied = !own.is_empty()
-        && !words.iter().any(|word| word.contains('/'))
-        && (unnamed == Unnamed::Project || unnamed == Unnamed::List && default.is_empty());
+    let is_implied = !words.iter().any(|word| word.contains('/'))
+        && match unnamed {
+            Unnamed::Default => false,
+            Unnamed::List => !own.is_empty() && default.is_empty(),
+            Unnamed::Project => !own.is_empty(),
+            Unnamed::NewProject => true,
+        };
     (!is_named(&default) && (is_named(&own) || is_implied)).then(|| {
         eprint(&format!("namespace {namespace}, of the Compose project in this folder\n"));
         global.in_namespace(namespace)
@@ -85,6 +91,7 @@ fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
         Verb::Volume(verb) => (vec![Kind::Volumes], list_if(matches!(verb, args::Volume::Ls { .. }))),
         Verb::Backup(_) => (vec![Kind::Volumes], Unnamed::Default),
         Verb::Config(verb) => (vec![Kind::Configs], list_if(matches!(verb, args::ValueSet::Ls { .. }))),
+        Verb::Secret(args::ValueSet::Set(set)) if set.variables => (vec![Kind::Secrets], Unnamed::NewProject),
         Verb::Secret(verb) => (vec![Kind::Secrets], list_if(matches!(verb, args::ValueSet::Ls { .. }))),
         Verb::Describe(_) | Verb::Inspect(_) | Verb::Edit(_) | Verb::Delete(_) | Verb::Rm(_) => {
             (all(), Unnamed::Default)
