@@ -261,7 +261,9 @@ fn show_moved_images(old: Declared<'_>, new: Declared<'_>, before: &mut Leaves, 
         }
         if was != is {
             before.append(&path, &format!(" ({was})"));
-            after.append(&path, &format!(" ({is})"));
+            // A dry run gives this digest to the images that only a deploy builds.
+            let is_unknown = *is == model::Digest::of_hash([0; 32]);
+            after.append(&path, &if is_unknown { " (to be built)".to_owned() } else { format!(" ({is})") });
         } else if known.image.from_registry != container.image.from_registry {
             let source = |of: &ContainerSpec| match of.image.from_registry {
                 true => " (from its registry)",

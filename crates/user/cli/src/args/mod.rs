@@ -283,7 +283,13 @@ pub enum Verb {
     /// Print a Compose project as manifests
     Convert(Convert),
     /// Deploy the Compose project in this folder, and follow its logs
-    Up(Up),
+    Up {
+        #[command(flatten)]
+        args: Up,
+        /// Show what would change
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Delete the services of the Compose project in this folder, but not their volumes
     Down(Down),
     /// Run a command of `docker compose` on the cluster

@@ -40,7 +40,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Diff(args) => deploy::diff::run(global, args).await?,
         Verb::Convert(args) => deploy::convert::run(global, &args)?,
         Verb::Add { block } => deploy::add::run(block)?,
-        Verb::Up(args) => return project::up(global, args).await,
+        Verb::Up { args, dry_run } => return project::up(global, args, dry_run).await,
         Verb::Down(args) => project::down(global, args).await?,
         Verb::Compose(args) => return Box::pin(project::compose(global, args)).await,
         Verb::Get(args) => {

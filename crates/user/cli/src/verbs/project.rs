@@ -59,8 +59,8 @@ enum Mode {
     DryRun,
 }
 
-pub async fn up(global: &Global, args: args::Up) -> Result<ExitCode, Failure> {
-    up::run(global, args, Dialect::Wharf, Mode::Apply).await
+pub async fn up(global: &Global, args: args::Up, dry_run: bool) -> Result<ExitCode, Failure> {
+    up::run(global, args, Dialect::Wharf, if dry_run { Mode::DryRun } else { Mode::Apply }).await
 }
 
 pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {

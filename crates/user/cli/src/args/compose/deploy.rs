@@ -20,6 +20,7 @@ until all containers have ended. Ctrl-C ends that, and the services continue to 
 `wharf up` builds all images, and waits until the replicas are ready. Like Docker, `wharf compose up` builds only \
 missing images, runs ended scripts again, and waits only for the start of a new service."
 )]
+#[group(id = "up_options")]
 pub struct Up {
     #[command(flatten)]
     pub services: Services,
