@@ -24,6 +24,8 @@ pub enum Order {
     Older,
     /// The checkout is not known to be older, but may lack the changes that run.
     Unrelated,
+    /// Both commits have the same time, and the checkout lacks their history.
+    Undecided,
 }
 
 /// Compares the commit of a checkout with the running one. The times are those of their committers.
@@ -34,6 +36,7 @@ pub fn order(relation: Relation, own: Timestamp, running: Option<Timestamp>) -> 
         Relation::Beside | Relation::BeyondClone if running > Some(own) => Order::Older,
         // A rebase gives several commits one time, and this one is no ancestor.
         Relation::Missing if running >= Some(own) => Order::Older,
+        Relation::BeyondClone if running == Some(own) => Order::Undecided,
         Relation::Beside => Order::Newer,
         Relation::Missing | Relation::BeyondClone => Order::Unrelated,
     }

@@ -193,13 +193,13 @@ fn erased_variables_are_named() {
 
 #[test]
 fn history_orders_commits_before_their_times_do() {
-    use commits::Order::{Newer, Older, Unrelated};
+    use commits::Order::{Newer, Older, Undecided, Unrelated};
     for (relation, expected) in [
         (Relation::Ancestor, [Newer; 4]),
         (Relation::Descendant, [Older; 4]),
         (Relation::Beside, [Newer, Newer, Newer, Older]),
         (Relation::Missing, [Unrelated, Unrelated, Older, Older]),
-        (Relation::BeyondClone, [Unrelated, Unrelated, Unrelated, Older]),
+        (Relation::BeyondClone, [Unrelated, Unrelated, Undecided, Older]),
     ] {
         let running = [None, Some(1), Some(2), Some(3)].map(|time| time.map(Timestamp));
         assert_eq!(

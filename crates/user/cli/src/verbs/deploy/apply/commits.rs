@@ -69,7 +69,7 @@ impl Head {
         }
         let (running, danger) = match self.compare(&self.deployed(client).await?)?.filter(|_| asks) {
             Some((running, Order::Older)) => (running, "would replace with an older one"),
-            Some((running, Order::Unrelated)) => {
+            Some((running, Order::Unrelated | Order::Undecided)) => {
                 (running, "does not know. It may be out of date; see `git fetch`")
             }
             Some((_, Order::Newer)) | None => return Ok(()),
@@ -108,9 +108,18 @@ impl Head {
             None if git(&["rev-parse", "--is-shallow-repository"]).as_deref() == Some("false") => {
                 Relation::Missing
             }
+            // The commit still names its parents.
+            None if git(&["cat-file", "commit", "HEAD"])
+                .is_some_and(|text| text.contains(&format!("\nparent {running}"))) =>
+            {
+                Relation::Ancestor
+            }
             None => Relation::BeyondClone,
         };
-        match order(relation, self.commit.at, known.or(stated)) {
+        // A commit from a machine whose clock is ahead would make those from other machines look older.
+        let now = Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs());
+        let comparable = known.or(stated).filter(|at| *at <= now || self.commit.at > now);
+        match order(relation, self.commit.at, comparable) {
             Order::Older if self.refuses_older => {
                 let message =
                     format!("not deployed: commit {} is older than {running}, which runs", self.commit.id);
@@ -118,6 +127,11 @@ impl Head {
                     .help("to go back, revert it or omit --refuse-older")
                     .code(Code::Superseded))
             }
+            Order::Undecided if self.refuses_older => Err(Failure::new(format!(
+                "not deployed: commit {} has the same time as {running}, which runs, and this clone lacks their history",
+                self.commit.id
+            ))
+            .help("run `git fetch --unshallow` first")),
             order => Ok(Some((running.to_owned(), order))),
         }
     }
