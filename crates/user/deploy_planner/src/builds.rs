@@ -26,6 +26,8 @@ pub struct Facts {
     pub obstacle: Option<String>,
     /// The positions of the earlier builds whose images it builds on.
     pub bases: Vec<usize>,
+    /// A service that depends on this one, and whose sources are inside its context.
+    pub enclosed: Option<String>,
     /// Whether a version of wharf whose `compose up` built all images has last deployed the project.
     pub was_always_built: bool,
 }
@@ -113,26 +115,32 @@ pub fn is_input(option: &str) -> bool {
 }
 
 fn obstacle(build: &Build, facts: &Facts) -> Option<String> {
-    let is_forcing =
-        |name: &&str| ["--no-cache", "--pull", "--secret", "--ssh", "--build-context"].contains(name);
+    let is_forcing = |name: &&str| ["--no-cache", "--pull", "--secret", "--ssh"].contains(name);
     let forcing = build.options.iter().map(|option| name_of(option)).find(is_forcing);
     forcing.map(|name| format!("its build has {name}")).or_else(|| facts.obstacle.clone())
 }
 
-/// Returns a warning if a service with data restarts only because equal inputs have given the image `built`.
+/// Returns a warning if the image `built` restarts a service with data, although its own sources may be unchanged.
 pub fn needless_restart(
     build: &Build,
     facts: &Facts,
     built: &Digest,
     running: &ReplicaTemplate,
 ) -> Option<String> {
-    let (same, _) = facts.same.as_ref().filter(|(same, _)| same != built && !build.is_reused)?;
-    let runs_it = running.images().any(|it| it.reference == build.image && it.digest.as_ref() == Some(same));
-    (runs_it && running.mounts().any(Mount::keeps_writes) && obstacle(build, facts).is_none()).then(|| {
-        format!(
-            "{} has data, and restarts although its sources are unchanged, because this builder has made another \
-             image; `x-wharf: {{builds: reuse}}` prevents that",
-            build.service
-        )
-    })
+    let replaced = running.images().find(|it| it.reference == build.image)?.digest.as_ref()?;
+    if replaced == built || !running.mounts().any(Mount::keeps_writes) || obstacle(build, facts).is_some() {
+        return None;
+    }
+    let cause = match (&facts.same, &facts.enclosed) {
+        (Some((same, _)), _) if same == replaced && !build.is_reused => {
+            "although its sources are unchanged, because this builder has made another image; \
+             `x-wharf: {builds: reuse}` prevents that"
+                .to_owned()
+        }
+        (None, Some(other)) if build.is_reused => format!(
+            "for each change in its context, which includes the sources of {other}; give it a context of its own"
+        ),
+        _ => return None,
+    };
+    Some(format!("{} has data, and restarts {cause}", build.service))
 }

@@ -59,6 +59,7 @@ fn build(text: &str) -> (Build, Facts) {
             "unchanged" => (facts.tag, facts.same) = (Tag::SameInputs, same.clone()),
             "reverted" => (facts.tag, facts.same) = (Tag::OtherInputs, same.clone()),
             "remote" => facts.obstacle = Some("its context is remote".to_owned()),
+            "around-web" => facts.enclosed = Some("web".to_owned()),
             "from-first" => facts.bases.push(0),
             "of-588be823" => facts.was_always_built = true,
             option if option.starts_with("--") => build.options.push(option.to_owned()),

@@ -1,6 +1,6 @@
 //! Collects the facts for [`deploy_planner::builds`]: the inputs of each build, its bases, and the cluster's images.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use client::{
     Client,
@@ -67,8 +67,18 @@ impl BuildPlan {
             for mut build in project.builds.iter().cloned() {
                 build.options.extend(platform_option(&build.options, OWN_ARCHITECTURE, &of_nodes));
                 let tag = if missing.contains(&build.image) { Tag::Missing } else { Tag::UnknownInputs };
-                let facts =
-                    Facts { tag, was_always_built: was_always_built(project, deployed), ..Facts::default() };
+                let is_enclosed = |other: &&Build| {
+                    Path::new(&other.context).starts_with(&build.context)
+                        && (&other.context, &other.dockerfile) != (&build.context, &build.dockerfile)
+                        && depends_on(project, other, &build)
+                };
+                let enclosed = project.builds.iter().find(is_enclosed).map(|other| other.service.clone());
+                let facts = Facts {
+                    tag,
+                    enclosed,
+                    was_always_built: was_always_built(project, deployed),
+                    ..Facts::default()
+                };
                 let mut next = Planned {
                     namespace: project.namespace.clone(),
                     build,
@@ -173,6 +183,14 @@ impl BuildPlan {
             eprint(&lines(note.map(|note| format!("note: only an apply builds {image}, {note}"))));
         }
     }
+}
+
+/// Whether a service with the image of one build depends on a service with that of another.
+fn depends_on(project: &Translation, user: &Build, used: &Build) -> bool {
+    let of = |build: &Build| {
+        Vec::from_iter(project.services().filter(|it| it.spec.template.main.image.reference == build.image))
+    };
+    of(user).iter().any(|user| of(used).iter().any(|used| user.spec.depends_on.contains(&used.key.name)))
 }
 
 /// The versions whose `compose up` built all images did not keep the files of containers.

@@ -39,7 +39,21 @@ pub(super) fn hash(build: &Build) -> io::Result<(Digest, Sources)> {
     let mut all = Hashing::new(io::sink());
     write!(all, "{}", serde_json::json!([recipe, build.args, options]))?;
     let limit = if build.is_reused { MAX_BYTES } else { MAX_BYTES_WITHOUT_REUSE };
-    for (name, found) in list(context, &rules(context, &files), limit)? {
+    write_files(&mut all, context, &rules(context, &files), limit)?;
+    for further in build.options.iter().filter_map(|option| option.strip_prefix("--build-context=")) {
+        let local = further.split_once('=').filter(|(_, path)| Path::new(path).is_absolute());
+        let (name, path) =
+            local.ok_or_else(|| io::Error::other("it has a remote entry in `additional_contexts`"))?;
+        writeln!(all, "\0{name}")?;
+        // Builders differ in the rules that they apply to it.
+        write_files(&mut all, Path::new(path), &[], limit)?;
+    }
+    Ok((all.finish().0, dockerfile::sources(&recipe, &build.args)))
+}
+
+/// Writes a line for each file of a context: its name, its mode and its hash.
+fn write_files(all: &mut impl io::Write, context: &Path, rules: &[Rules], limit: u64) -> io::Result<()> {
+    for (name, found) in list(context, rules, limit)? {
         let (path, mut content) = (context.join(&name), Hashing::new(io::sink()));
         let kind = if found.is_symlink() {
             content.write_all(path.read_link()?.as_os_str().as_encoded_bytes())?;
@@ -53,7 +67,7 @@ pub(super) fn hash(build: &Build) -> io::Result<(Digest, Sources)> {
         all.write_all(name.as_os_str().as_encoded_bytes())?;
         writeln!(all, "\0{kind} {}", content.finish().0)?;
     }
-    Ok((all.finish().0, dockerfile::sources(&recipe, &build.args)))
+    Ok(())
 }
 
 fn text_of(path: &Path) -> Option<String> {
