@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use model::{FailureKind, Release, ReleaseState, RolloutPhase, ServiceKey, WaitingOn};
+use model::{
+    FailureKind, Release, ReleaseChange, ReleaseState, ReleasedService, RolloutPhase, ServiceKey, WaitingOn,
+};
 
 use super::{Doubt, Outcome, Step, Verdict, rollouts};
 use crate::status::{ClusterStatus, ServiceView};
@@ -102,7 +104,13 @@ pub fn evaluate(release: Option<&Release>) -> Verdict {
         ReleaseState::Stuck => (Outcome::FailedAndPaused, "has failed, and needs you"),
         ReleaseState::Failed => {
             let kinds = release.services.iter().filter_map(|part| Some(part.failure.as_ref()?.kind));
-            (kinds.max().map_or(Outcome::FailedAndPaused, Into::into), "has failed; nothing was taken back")
+            let is_own =
+                |part: &ReleasedService| part.failure.is_some() && part.change != ReleaseChange::AlreadyDown;
+            let text = match release.services.iter().any(is_own) {
+                true => "has failed; nothing was taken back",
+                false => "is deployed, but a service was down before it and still is; nothing was taken back",
+            };
+            (kinds.max().map_or(Outcome::FailedAndPaused, Into::into), text)
         }
     };
     let reason = release.reason();
