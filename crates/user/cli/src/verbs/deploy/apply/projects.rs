@@ -27,7 +27,7 @@ use super::{
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
-    manifests::Input,
+    manifests::{Input, stored_variables},
     output::{eprint, warn_of},
     verbs::data::image::{
         build::{self, BuildPlan, Built},
@@ -105,6 +105,7 @@ async fn push_images(
     let Built { warnings, first_pushes } = builds.execute(client, input, deployed).await?;
     settle_owners(client, input, &prepared.ownership, deployed).await?;
     build::push_files(client, input).await?;
+    stored_variables::check_unchanged(client).await?;
     prepared.warnings.extend(warnings);
     Ok(Prepared { first_pushes, ..prepared })
 }
