@@ -8,12 +8,17 @@ use std::{
 };
 
 use compose::{Build, Dockerfile};
-use tokio::{process::Command, time::timeout};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncRead, BufReader},
+    process::Command,
+    time::timeout,
+};
 
 use super::{push::new_upload, running::Running};
 use crate::{
     exit::{Failure, OrFail as _},
-    output::{eprint, is_quiet},
+    manifests::stored_variables,
+    output::{eprint, is_quiet, report},
 };
 
 /// How long an engine may need to answer. A client can be configured for a remote host that is gone.
@@ -216,8 +221,15 @@ impl Builder {
             // Ctrl-C must not reach them before `Running` has ended their containers.
             command.process_group(0);
         }
+        // Builders print their steps with the values of variables. Without stored ones, they keep the terminal.
+        if stored_variables::were_read() {
+            command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        }
         let ended = match command.stdin(Stdio::null()).spawn() {
-            Ok(child) => Running::new(child).wait().await,
+            Ok(mut child) => {
+                let (out, errors) = (relay(child.stdout.take(), eprint), relay(child.stderr.take(), report));
+                tokio::join!(Running::new(child).wait(), out, errors).0
+            }
             Err(error) => Err(error),
         };
         let failure = Failure::new(format!(
@@ -229,6 +241,14 @@ impl Builder {
             Ok(status) => Err(failure.because(format!("{} failed with {status}", self.program()))),
             Err(error) => Err(failure.caused_by(error)),
         }
+    }
+}
+
+/// Prints the lines of a pipe with a function that hides stored variables.
+async fn relay(pipe: Option<impl AsyncRead + Unpin>, print: fn(&str)) {
+    let Some(mut lines) = pipe.map(|pipe| BufReader::new(pipe).split(b'\n')) else { return };
+    while let Ok(Some(line)) = lines.next_segment().await {
+        print(&format!("{}\n", String::from_utf8_lossy(&line)));
     }
 }
 
