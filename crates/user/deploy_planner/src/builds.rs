@@ -69,9 +69,7 @@ pub fn plan(builds: &[(&Build, &Facts)], wanted: Wanted) -> Plan {
         plan.steps.push(match &facts.same {
             _ if !is_wanted => Step::Keep,
             _ if wanted == Wanted::Tagged && facts.tag != Tag::SameInputs => Step::Build,
-            Some((digest, _)) if build.is_reused && obstacle(build, facts).is_none() && !has_new_base => {
-                Step::Reuse(digest.clone())
-            }
+            Some((digest, _)) if may_reuse(build, facts) && !has_new_base => Step::Reuse(digest.clone()),
             Some(_) | None => Step::Build,
         });
     }
@@ -112,6 +110,11 @@ fn name_of(option: &str) -> &str {
 /// Whether an option of a builder is an input. The others concern its cache, or name things of this machine.
 pub fn is_input(option: &str) -> bool {
     ["--target", "--platform", "--label", "--add-host", "--network"].contains(&name_of(option))
+}
+
+/// Whether an image with the same inputs may take the place of a build.
+pub fn may_reuse(build: &Build, facts: &Facts) -> bool {
+    build.is_reused && obstacle(build, facts).is_none()
 }
 
 fn obstacle(build: &Build, facts: &Facts) -> Option<String> {

@@ -7,13 +7,13 @@ use std::{path::Path, sync::Arc};
 
 use client::Client;
 use compose::Build;
-use deploy_planner::builds::{Step, needless_restart};
+use deploy_planner::builds::{Step, Wanted, may_reuse, needless_restart};
 use model::Digest;
 use owo_colors::OwoColorize;
 
 pub use super::{build_plan::BuildPlan, files::push_all as push_files};
 use super::{
-    build_plan::Planned,
+    build_plan::{Planned, find_build},
     builder::{Builder, BuiltImage, tagged},
     changes::{self, StoreKind},
     exported::{self, Export, is_slow_to_push},
@@ -71,20 +71,26 @@ impl BuildPlan {
         }
         let store = Arc::new(Store::create("wharf-build-")?);
         // All images are built before the first push, so that a failed build leaves the cluster as it is.
-        let mut built: Vec<(&Planned, Vec<u8>)> = Vec::new();
+        let mut built: Vec<(&Planned, Vec<u8>, Option<Digest>)> = Vec::new();
         for planned in &self.builds {
-            let manifest =
-                match built.iter().find(|(earlier, _)| has_same_result(&earlier.build, &planned.build)) {
-                    Some((_, manifest)) => manifest.clone(),
-                    None => self.build(client, &store, planned, input, &mut result.first_pushes).await?,
+            let (manifest, of_faster_job) =
+                match built.iter().find(|(earlier, ..)| has_same_result(&earlier.build, &planned.build)) {
+                    Some((_, manifest, of_faster_job)) => (manifest.clone(), of_faster_job.clone()),
+                    None => (
+                        self.build(client, &store, planned, input, &mut result.first_pushes).await?,
+                        built_meanwhile(client, planned, input.wanted_builds).await?,
+                    ),
                 };
-            built.push((planned, manifest));
+            built.push((planned, manifest, of_faster_job));
         }
-        for (Planned { namespace, build, inputs, facts, .. }, manifest) in built {
+        for (Planned { namespace, build, inputs, facts, .. }, manifest, of_faster_job) in built {
             let name = name_in_cluster(namespace, &build.image)?;
             // Unknown inputs equal no others.
             let inputs = inputs.clone().unwrap_or_else(|| Digest::of(&manifest));
-            let digest = push(&client.images(), &store, &name, manifest, Some(inputs)).await?;
+            let digest = match of_faster_job {
+                Some(digest) => digest,
+                None => push(&client.images(), &store, &name, manifest, Some(inputs)).await?,
+            };
             input.use_built(namespace, &build.image, &digest);
             let mut running = deployed.services.iter().map(|found| &found.service.spec.template);
             result
@@ -137,6 +143,18 @@ impl BuildPlan {
         }));
         Ok(manifest)
     }
+}
+
+/// Returns the image that another job has pushed for the same inputs during a build. With it, this job joins that release.
+async fn built_meanwhile(
+    client: &Client,
+    Planned { namespace, build, inputs, facts, .. }: &Planned,
+    wanted: Wanted,
+) -> Result<Option<Digest>, Failure> {
+    let may_take = may_reuse(build, facts) && facts.same.is_none() && wanted != Wanted::Tagged;
+    let Some(inputs) = inputs.as_ref().filter(|_| may_take) else { return Ok(None) };
+    let found = find_build(client, &name_in_cluster(namespace, &build.image)?, inputs).await?;
+    Ok(found.digest.and_then(|text| text.parse().ok()))
 }
 
 /// The way in which an image leaves its builder.

@@ -11,7 +11,7 @@ use client::{
 };
 use compose::{Build, Translation};
 use deploy_planner::builds::{self, Facts, Step, Tag};
-use model::{ContainerFiles, Digest, FeatureLevel, Millis, Name};
+use model::{ContainerFiles, Digest, FeatureLevel, Millis, Name, PushedName};
 use proto::v1;
 use tokio::sync::OnceCell;
 
@@ -139,12 +139,10 @@ impl BuildPlan {
         }
         let (name, inputs) =
             (name_in_cluster(namespace, &build.image)?, inputs.insert(Digest::of(all.as_bytes())));
-        let request =
-            v1::FindBuildRequest { repository: name.path(), tag: name.tag, inputs: inputs.to_string() };
-        let found = match client.images().find_build(request).await {
+        let found = match find_build(client, &name, inputs).await {
             // A viewer's dry run does without it.
             Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
-            answer => answer?.into_inner(),
+            answer => answer?,
         };
         let digest = found
             .digest
@@ -191,6 +189,16 @@ fn depends_on(project: &Translation, user: &Build, used: &Build) -> bool {
         Vec::from_iter(project.services().filter(|it| it.spec.template.main.image.reference == build.image))
     };
     of(user).iter().any(|user| of(used).iter().any(|used| user.spec.depends_on.contains(&used.key.name)))
+}
+
+pub(super) async fn find_build(
+    client: &Client,
+    name: &PushedName,
+    inputs: &Digest,
+) -> Result<v1::FindBuildResponse, tonic::Status> {
+    let request =
+        v1::FindBuildRequest { repository: name.path(), tag: name.tag.clone(), inputs: inputs.to_string() };
+    Ok(client.images().find_build(request).await?.into_inner())
 }
 
 /// The versions whose `compose up` built all images did not keep the files of containers.
