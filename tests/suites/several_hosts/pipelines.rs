@@ -148,11 +148,55 @@ fn the_cluster_finishes_a_cancelled_release_and_new_runners_restart_no_database(
     shop.says("cat ../log-3; wharf rollout history", 0, &["db reuses the image", "taken-back", "succeeded"]);
     shop.says("echo 4 >app/version; wharf diff --exit-code -f .", 8, &["sources have changed"]);
     shop.says("wharf compose up -d", 0, &["sources of web differ", "--build"]);
+    shop.says("wharf secret rm env", 1, &["web"]);
+    shop.says("echo 1 | wharf secret set env --key NEW", 0, &["at its next deploy"]);
+    shop.says("echo A=1 | wharf secret set other --variables", 0, &["shop/other created"]);
+    shop.says("KEY=own wharf up --dry-run", 0, &["the shell overrides KEY", "(to be built)", "dry run"]);
     shop.says("wharf compose config", 0, &["***"]);
     assert!(!shop.ok("wharf compose config; wharf convert; wharf diff -f . -o json").contains("live-0"));
     shop.says("echo KEY=old >.env; wharf up -d", 2, &["differs from the secret shop/env in KEY"]);
-    shop.ok("rm .env; wharf rollout undo --release --wait");
+    // The first release has created the database.
+    let first =
+        "rm .env; wharf rollout undo --release=$(wharf rollout history -o name | sort -n | head -n 1)";
+    shop.says(first, 1, &["only the last release", "wharf rollout undo shop/web --to 1"]);
+    shop.ok("wharf rollout undo --release --wait");
+    shop.says("wharf rollout undo --release", 1, &["was taken back already"]);
     team.live = 1;
+    team.check();
+    let shop = team.shop();
+    let renamed = "sed -i 's/^  worker:/  jobs:/' compose.yaml; wharf up -d --remove-orphans";
+    shop.says(&format!("{renamed}; wharf rollout undo --release"), 1, &["cannot bring back shop/worker"]);
+    team.hosts.end();
+}
+
+/// Runs `$DURING` while Buildah builds, as a colleague or another job would.
+const SLOW_BUILDER: &str = r#"mkdir ../bin; cat >../bin/buildah <<END
+#!/bin/sh
+[ "\$1" != build ] || { echo "\$*"; during=\$DURING; DURING= sh -ec "\$during"; }
+exec $(command -v buildah) "\$@"
+END
+printf '#!/bin/sh\nexit 1\n' | tee ../bin/docker >../bin/podman; chmod +x ../bin/*"#;
+
+#[test]
+fn a_job_hides_its_variables_and_notices_what_others_do_during_its_build() {
+    let mut team = Team::start(1);
+    team.shop().ok(SLOW_BUILDER);
+    team.shop().ok("sed -i 's/build: app,/build: {context: app, args: [KEY]},/' compose.yaml");
+    let job = |commit: u32, during: &str| {
+        format!(
+            "export PATH=/srv/bin:$PATH DURING='{during}'; trap 'cat ../log-{commit}' EXIT; sh -e ../job {commit}"
+        )
+    };
+    let commit = team.commit(None);
+    team.shop().says(
+        &job(commit, "echo 1 | wharf secret set shop/env --key NEW"),
+        1,
+        &["KEY=***", "has changed since"],
+    );
+    team.check();
+    let commit = team.commit(None);
+    team.shop().says(&job(commit, "sed s/log-/twin-/ /srv/job | sh -es 3"), 0, &["web unchanged"]);
+    team.live = commit;
     team.check();
     team.hosts.end();
 }
