@@ -149,6 +149,8 @@ class Verdicts:
             return None
         if wanted and got == [re.sub("^0:0 ", f"{user}:{user} ", wanted[0]), *wanted[1:]]:
             return "root's file belongs to the container's user (needs no message)"
+        if wanted and got and wanted[1:] == got[1:] and any("keep their deployed owners" in it for it in about):
+            return "file keeps its deployed owner or mode"
         if has_more_data and any(path.rsplit("/")[-1] in it for it in warnings):
             return "file that both sides changed stays"
         is_noted = any(it.startswith(("note", "warning")) for it in about)

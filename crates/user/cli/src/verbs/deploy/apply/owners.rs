@@ -1,12 +1,12 @@
 //! Applies [`deploy_planner::owners`] to the mounts of projects: values, private secrets, and images of large folders.
 
-use std::os::unix::fs::MetadataExt as _;
+use std::{collections::BTreeSet, os::unix::fs::MetadataExt as _};
 
 use compose::{LocalFiles, Translation};
 use deploy_planner::owners::{self, Use};
 use model::{
     ContainerSpec, Declaration, FileAccess, ImageRef, Mount, MountedValues, ReplicaTemplate, RevisionStatus,
-    ServiceKey,
+    ServiceKey, listing::first_few,
 };
 
 use super::Deployed;
@@ -56,16 +56,27 @@ fn is_private(project: &Translation, mount: &Mount) -> bool {
     project.private_files.contains(&(mount.target().to_owned(), mount.owner().map(str::to_owned)))
 }
 
-pub(super) fn keep_deployed(input: &mut Input, deployed: &Deployed) {
-    if !input.may_change_mounts {
-        keep(input, |key| settled(deployed, key));
-    }
+/// Returns a note if the files of this machine have other owners or modes, which Docker would take.
+pub(super) fn keep_deployed(input: &mut Input, deployed: &Deployed) -> Option<String> {
+    let differing =
+        if input.may_change_mounts { BTreeSet::new() } else { keep(input, |key| settled(deployed, key)) };
+    (!differing.is_empty()).then(|| {
+        format!(
+            "note: the files at {} keep their deployed owners and modes; `wharf up --change-mounts` takes those of this machine",
+            first_few(&differing, 10)
+        )
+    })
 }
 
-/// Gives mounts the owners and modes that they have in the running templates.
-pub fn keep<'a>(input: &mut Input, running: impl Fn(&ServiceKey) -> Option<&'a ReplicaTemplate>) {
+/// Gives mounts the owners and modes that they have in the running templates. Returns the targets of those that differed.
+pub fn keep<'a>(
+    input: &mut Input,
+    running: impl Fn(&ServiceKey) -> Option<&'a ReplicaTemplate>,
+) -> BTreeSet<String> {
+    let mut differing = BTreeSet::new();
     each_local(input, |project, key, container, mount| {
         let Some(old) = earlier(running(key), container, mount) else { return };
+        let local = mount.clone();
         match (is_bound(project, key, mount), &mut *mount, old) {
             (_, Mount::Image { image, .. }, Mount::Image { image: old, .. }) => {
                 let files = project.file_images.get(&image.reference);
@@ -86,7 +97,9 @@ pub fn keep<'a>(input: &mut Input, running: impl Fn(&ServiceKey) -> Option<&'a R
             (false, Mount::Values { owner, .. }, Mount::Values { owner: old, .. }) => owner.clone_from(old),
             _ => {}
         }
+        differing.extend((*mount != local).then(|| local.target().to_owned()));
     });
+    differing
 }
 
 /// Gives new mounts to users other than root that could not use them. Returns a note for each.

@@ -28,7 +28,7 @@ use crate::{
     args::Waiting,
     exit::{Code, Failure},
     manifests::{Input, stored_variables},
-    output::{eprint, warn_of},
+    output::{eprint, report, warn_of},
     verbs::data::image::{
         build::{self, BuildPlan, Built},
         first_push::{self, FirstPush},
@@ -234,7 +234,8 @@ async fn adapt(
         Some(head) => drop(head.check(client).await?),
         None => {}
     }
-    owners::keep_deployed(input, &deployed);
+    // `compose run` is quiet, and its command may lack access because of this.
+    report(&lines(owners::keep_deployed(input, &deployed)));
     checkouts::describe(input);
     checkouts::create_data_volumes(input, &deployed);
     let mut findings = earlier_volumes::find(input, &deployed);
