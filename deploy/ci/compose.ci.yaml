@@ -1,7 +1,8 @@
-# What deploy-compose changes in a project. Previews set SITE to their host name.
+# The changes of a project for previews and for deploy-compose. Previews set SITE to their host name.
 services:
   web:
     # Only one namespace can publish a port, so each has a route instead. Remove the ports of other services too.
     ports: !reset []
     x-wharf:
-      routes: [{host: "${SITE:-shop.example.com}", port: 8080}]
+      # A preview must not claim the routes of production.
+      routes: !override [{host: "${SITE:-shop.example.com}", port: 8080}]

@@ -17,7 +17,7 @@ use tests::{
 
 use self::{
     providers::{Job, Kind, Provider, Trigger},
-    repository::Repository,
+    repository::{Repository, recipe},
 };
 
 const MAIN: Trigger = Trigger::Push { branch: "main" };
@@ -30,6 +30,41 @@ fn recipes_deploy_production_and_previews_with_the_identity_of_their_job() {
         threads.spawn(|| long_command::extends_its_login_and_ends_with_the_rule(&cluster));
         runs_the_recipes(&cluster);
     });
+    cluster.end();
+}
+
+/// Turns the repository into a Compose project, which the real Podman builds.
+const COMPOSE_PROJECT: &str = r#"
+rm service.yaml; cp /bin/busybox httpd; printf '%s\n' '*' '!httpd' '!index.html' >.dockerignore
+printf '#!/bin/sh\nexec %s --root %s --runroot /run/store --storage-driver vfs "$@"\n' $(command -v podman) $PWD/runner/store >podman
+chmod +x podman; mv podman bin; printf 'FROM scratch\nCOPY . /\nCMD ["/httpd", "-f", "-p", "8080"]\n' >Dockerfile
+echo "{x-wharf: {builds: reuse}, services: {web: {build: ., restart: always, stop_grace_period: 0s,
+    x-wharf: {routes: [{host: shop.test, port: 8080, public: true}], update: {minReady: 0s, watch: 0s}}}}}" >compose.yaml"#;
+
+#[test]
+fn recipes_deploy_a_compose_project_and_its_previews() {
+    let cluster = Cluster::start();
+    let (repository, authority) = (Repository::new(&cluster), cluster.folder().join("routes.crt"));
+    let for_previews = recipe("compose.ci.yaml");
+    repository.ok(
+        &format!("{COMPOSE_PROJECT}\ncat >compose.ci.yaml <<'END'\n{for_previews}END"),
+        &Default::default(),
+    );
+    let curl = Curl::local(&authority);
+    for (number, kind, heading) in [(1, Kind::GitHub, "GitHub Actions"), (2, Kind::GitLab, "GitLab CI")] {
+        let provider = set_up(&cluster, &repository, kind, heading);
+        let commit = || {
+            let id = repository.commit();
+            repository.ok(&format!("printf {id} >index.html"), &Default::default());
+            id
+        };
+        let live = commit();
+        succeeds(&provider, &job(MAIN));
+        std::fs::write(&authority, cluster.ok(&["proxy", "ca"])).expect("a file");
+        commit();
+        runs_a_preview(&cluster, &provider, number, &curl);
+        assert_eq!(curl.get("https://shop.test/").expect(200), live);
+    }
     cluster.end();
 }
 
@@ -48,7 +83,7 @@ fn runs_the_recipes(cluster: &Cluster) {
         is_recorded(cluster, provider, &deploy);
         repository.ok(&format!("git checkout --quiet {older}"), &Default::default());
         let late = provider.run(&job(MAIN)).expect("the job runs");
-        assert!(late.code == 7 && late.stderr.contains("the newer commit"), "{late:#?}");
+        assert!(late.code == 7 && late.stderr.contains("is older than"), "{late:#?}");
         repository.ok("git checkout --quiet main", &Default::default());
 
         repository.commit();
