@@ -17,7 +17,9 @@ impl ClusterService {
         asked: Authorized<v1::KeepZoneRequest>,
     ) -> Result<v1::KeepZoneResponse, Status> {
         let state = self.state().await?;
-        let generation = state.version().0;
+        // A recovered cluster has the generations of its predecessor, whose log may have been longer.
+        let after_stored = state.routing().kept_zones().map(|zone| zone.settings.generation + 1);
+        let generation = after_stored.fold(state.version().0, u64::max);
         let change = match asked.into_inner().change.ok_or_else(|| invalid("the request has no change"))? {
             Change::Keep(settings) => {
                 let settings = ZoneSettings { generation, ..settings.try_into().map_err(invalid)? };
