@@ -56,9 +56,14 @@ Exit codes:
         matches!(self, Code::Done | Code::AwaitsPromotion | Code::RouteFailed)
     }
 
-    /// Returns the more severe of two results. Each failure of a rollout counts more than the other results.
+    /// Each failure of a rollout counts more than the other results.
+    pub fn severity(self) -> impl Ord {
+        (!self.is_deployed(), self)
+    }
+
+    /// Returns the more severe of two results.
     pub fn worse(self, other: Code) -> Code {
-        std::cmp::max_by_key(self, other, |code| (!code.is_deployed(), *code))
+        std::cmp::max_by_key(self, other, |code| code.severity())
     }
 }
 

@@ -7,7 +7,7 @@ use model::ServiceKey;
 
 use super::{
     Mode, containers, follow,
-    lifecycle::Containers,
+    lifecycle::{Containers, exit_code},
     up::{Dialect, deploy},
 };
 use crate::{
@@ -162,7 +162,7 @@ async fn abort(
     say(format_args!("a container has exited with code {first}; stopping all services"));
     let mut containers = Containers::read(&mut client, selected.iter().map(|key| &key.namespace)).await?;
     let grace = args.timeout.and_then(Timeout::of_stop);
-    let code = containers.stop(&selected.iter().cloned().collect(), grace).await?;
+    let code = exit_code(containers.stop(&selected.iter().cloned().collect(), grace).await)?;
     if code != Code::Done || args.attachment.exit_code_from.is_none() {
         return Ok(if code == Code::Done { first.into() } else { code.into() });
     }

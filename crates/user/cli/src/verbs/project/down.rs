@@ -7,6 +7,7 @@ use client::{
     levels::server_level,
     query::{self, StatusQuery},
     volumes,
+    wait::Outcome,
 };
 use compose::Translation;
 use deploy_planner::removal::{self, Relation};
@@ -19,7 +20,7 @@ use proto::v1;
 
 use super::{
     Mode, Project, containers, leftovers,
-    lifecycle::{Containers, Keys},
+    lifecycle::{Containers, Keys, Setback},
     members::{self, Effect},
 };
 use crate::{
@@ -281,15 +282,14 @@ async fn stopped_for<T>(
     let limit = DEFAULT_TIMEOUT.max(Duration::from_millis(grace.unwrap_or_default().0).saturating_mul(2));
     containers.limit((!has_hooks).then_some(limit));
     let deleted = match containers.stop(keys, grace).await {
-        Ok(Code::FailedAndPaused | Code::DeadlinePassed) if has_hooks => {
+        Err(Setback::Reported(Outcome::FailedAndPaused | Outcome::DeadlinePassed)) if has_hooks => {
             Err(Failure::new("nothing was deleted, because a `pre_stop` command has not succeeded")
                 .help("`wharf compose kill` stops the services without their hooks"))
         }
-        Ok(Code::Interrupted) => Err(Failure::new("nothing was deleted").code(Code::Interrupted)),
         // After a timeout, the deletion reports the replicas that have not stopped.
-        Ok(_) => deletion.await,
-        Err(failure) if has_hooks => Err(failure),
-        Err(failure) => {
+        Ok(()) | Err(Setback::Reported(_)) => deletion.await,
+        Err(Setback::Error(failure)) if has_hooks => Err(failure),
+        Err(Setback::Error(failure)) => {
             warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
             deletion.await
         }

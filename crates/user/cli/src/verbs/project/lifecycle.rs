@@ -1,25 +1,14 @@
 //! `wharf compose stop`, `start`, `restart`, `kill`, `pause` and `unpause`.
-//!
-//! Services get an [`Instruction`]. Jobs have no lasting containers, so their runs are started or cancelled instead.
-//! Each command works in waves of services that do not depend on each other, and waits for the nodes after each wave.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+mod containers;
 
-use client::{
-    Client,
-    levels::{server_level, unsupported},
-    query::{self, StatusQuery},
-    status::{ReplicaView, ServiceView},
-    wait::instructions::{Goal, evaluate},
-};
-use deploy_planner::order::Graph;
+use std::time::Duration;
+
 pub use deploy_planner::order::Keys;
-use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey, Slot};
-use proto::v1;
+use model::Operation;
 
+use self::containers::SIGKILL;
+pub use self::containers::{Containers, Setback};
 use super::{Project, members::Effect, mounted};
 use crate::{
     args::{
@@ -28,12 +17,9 @@ use crate::{
     },
     exit::{Code, Failure},
     lookup,
-    output::{eprint, plan::folder_data, progress::Progress, say, warn_of},
-    verbs::{containers::job, deploy::rollout},
-    wait::{self, Driver, WaitTarget},
+    output::say,
+    wait,
 };
-
-const SIGKILL: u8 = 9;
 
 /// The limit of `restart --wait`, as for rollouts.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -60,8 +46,13 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
     if matches!(verb, Lifecycle::Stop { .. } | Lifecycle::Pause { .. }) {
         containers.note_folders(&chosen);
     }
+    // These spellings are wharf's own, and so are their exit codes.
+    let has_own_codes = matches!(
+        verb,
+        Lifecycle::Restart { wait: true, .. } | Lifecycle::Restart { timeout: Some(Timeout::Wait(_)), .. }
+    );
     let code = match verb {
-        Lifecycle::Stop { timeout, .. } => containers.stop(&chosen, timeout).await?,
+        Lifecycle::Stop { timeout, .. } => exit_code(containers.stop(&chosen, timeout).await)?,
         Lifecycle::Restart { .. } if chosen.is_empty() => {
             say("no container to restart");
             Code::Done
@@ -76,25 +67,23 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
         Lifecycle::Start { wait, wait_timeout, .. } => {
             containers.limit((wait_timeout > 0).then(|| Duration::from_secs(wait_timeout.into())));
             let chosen = containers.order.with_dependencies(chosen);
-            match containers.start(&chosen).await? {
-                Code::Done if wait => containers.await_health(chosen).await?,
-                code => code,
-            }
+            let awaited = if wait { chosen.clone() } else { Keys::new() };
+            exit_code(containers.start(&chosen, awaited).await)?
         }
         Lifecycle::Restart { no_deps, timeout, wait, .. } => {
             let chosen = if no_deps { chosen } else { containers.restart_order.with_dependents(chosen) };
-            let code = restart(containers, &chosen, timeout, wait).await?;
-            // These spellings are wharf's own, and so are their exit codes.
-            if wait || matches!(timeout, Some(Timeout::Wait(_))) {
-                return Ok(code);
-            }
-            code
+            restart(containers, &chosen, timeout, wait).await?
         }
-        Lifecycle::Kill { signal, .. } => containers.kill(&chosen, signal).await?,
-        Lifecycle::Pause { .. } => containers.set_paused(&chosen, Operation::Pause).await?,
-        Lifecycle::Unpause { .. } => containers.set_paused(&chosen, Operation::Resume).await?,
+        Lifecycle::Kill { signal, .. } => exit_code(containers.kill(&chosen, signal).await)?,
+        Lifecycle::Pause { .. } => exit_code(containers.set_paused(&chosen, Operation::Pause).await)?,
+        Lifecycle::Unpause { .. } => exit_code(containers.set_paused(&chosen, Operation::Resume).await)?,
     };
-    Ok(if code == Code::Done { code } else { Code::UsageOrConnection })
+    Ok(if code == Code::Done || has_own_codes { code } else { Code::UsageOrConnection })
+}
+
+/// Returns the result of a command whose last step has ended like this.
+pub fn exit_code(result: Result<(), Setback>) -> Result<Code, Failure> {
+    Ok(Setback::reported(result)?.map_or(Code::Done, Code::from))
 }
 
 /// Says where the result will differ from that under Docker, or refuses the command.
@@ -125,362 +114,10 @@ async fn restart(
         None => (None, wait.then_some(WAIT_TIMEOUT)),
     };
     containers.limit(limit);
-    let services =
-        Vec::from_iter(chosen.iter().filter(|key| !containers.all[*key].service.spec.is_job()).cloned());
-    match containers.restart(chosen, grace).await? {
-        Code::Done => {
-            let waiting = Waiting { wait, timeout: containers.time_left() };
-            let targets = services
-                .into_iter()
-                .map(|service| {
-                    containers.replaced.remove(&service).unwrap_or(WaitTarget::Available { service })
-                })
-                .collect();
-            wait::for_replicas(containers.client, targets, &waiting).await
-        }
-        code => Ok(code),
+    if let Some(outcome) = Setback::reported(containers.restart(chosen, grace).await)? {
+        return Ok(outcome.into());
     }
-}
-
-/// The services and jobs of a project, as they were when a command began.
-pub struct Containers<'a> {
-    client: &'a mut Client,
-    all: BTreeMap<ServiceKey, ServiceView>,
-    pub order: Graph,
-    restart_order: Graph,
-    /// Whether the servers understand instructions.
-    is_supported: bool,
-    deadline: Option<Instant>,
-    /// The rollouts that stand in for restarts, where servers or agents are of an earlier version.
-    replaced: BTreeMap<ServiceKey, WaitTarget>,
-}
-
-impl<'a> Containers<'a> {
-    pub async fn read(
-        client: &'a mut Client,
-        namespaces: impl IntoIterator<Item = &Name>,
-    ) -> Result<Containers<'a>, Failure> {
-        let mut all = BTreeMap::new();
-        for namespace in BTreeSet::from_iter(namespaces) {
-            let services = query::status(client, StatusQuery::namespace(namespace)).await?.services;
-            let lasting = services.into_iter().filter(|found| found.service.deleting_since.is_none());
-            all.extend(lasting.map(|found| (found.service.key.clone(), found)));
-        }
-        let is_supported = server_level(client).await? >= FeatureLevel::COMPOSE_SEMANTICS;
-        let services = || all.values().map(|found: &ServiceView| &found.service);
-        let (order, restart_order) = (Graph::of(services()), Graph::of_restarts(services()));
-        Ok(Containers {
-            client,
-            all,
-            order,
-            restart_order,
-            is_supported,
-            deadline: None,
-            replaced: BTreeMap::new(),
-        })
-    }
-
-    /// Limits all following waits together.
-    pub fn limit(&mut self, time: Option<Duration>) {
-        self.deadline = time.and_then(|time| Instant::now().checked_add(time));
-    }
-
-    fn time_left(&self) -> Duration {
-        self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
-    }
-
-    async fn named(&mut self, named: &[ServiceKey]) -> Result<Keys, Failure> {
-        match named.iter().find(|key| !self.all.contains_key(key)) {
-            Some(unknown) => Err(query::unknown_service(self.client, unknown).await.into()),
-            None => Ok(named.iter().cloned().collect()),
-        }
-    }
-
-    fn note_folders(&self, chosen: &Keys) {
-        let written = chosen.iter().filter_map(|key| self.all.get(key)).flat_map(|found| {
-            let mounts = found.service.spec.template.mounts().filter(|mount| mount.keeps_writes());
-            mounts.filter_map(|mount| Some((&found.service.key.namespace, mount.volume()?)))
-        });
-        for (namespace, volume) in
-            BTreeSet::from_iter(written.filter(|(_, name)| compose::is_folder_volume(name)))
-        {
-            eprint(&format!("note: {}\n", folder_data(namespace, volume)));
-        }
-    }
-
-    pub fn revision(&self, key: &ServiceKey) -> Option<RevisionNumber> {
-        self.all.get(key).map(|found| found.service.revision)
-    }
-
-    /// Whether a stop of a service runs a hook.
-    pub fn has_pre_stop(&self, key: &ServiceKey) -> bool {
-        let running =
-            self.all.get(key).filter(|found| found.service.instruction.operation != Operation::Kill);
-        let mut all = running.into_iter().flat_map(|found| found.service.spec.template.containers());
-        all.any(|container| !container.pre_stop.is_empty())
-    }
-
-    /// Stops services and jobs, dependents first, and waits until their programs have ended.
-    pub async fn stop(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
-        let (instruction, mut worst) =
-            (Instruction { grace, ..Instruction::of(Operation::Stop) }, Code::Done);
-        for wave in self.order.waves(chosen).into_iter().rev() {
-            let active = Vec::from_iter(wave.into_iter().filter(|key| !has_finished(&self.all[key])));
-            match self.instruct(active, instruction).await? {
-                code @ (Code::Interrupted | Code::FailedAndPaused) => return Ok(code),
-                code => worst = worst.worse(code),
-            }
-        }
-        Ok(worst)
-    }
-
-    /// Starts the services and jobs that do not run, each after the conditions of its dependencies among `chosen`.
-    pub async fn start(&mut self, chosen: &Keys) -> Result<Code, Failure> {
-        if let Some(paused) = chosen.iter().find(|key| self.all.get(key).is_some_and(is_paused)) {
-            return Err(Failure::new(format!("{paused} is paused")).help("use `wharf compose unpause`"));
-        }
-        for wave in self.order.waves(chosen) {
-            let idle = Vec::from_iter(wave.into_iter().filter(|key| needs_start(&self.all[key])));
-            let awaited = idle.iter().map(|key| (key, &self.order.dependencies(key) & chosen)).collect();
-            let code = match self.await_conditions(awaited).await? {
-                Code::Done => self.instruct(idle, Instruction::of(Operation::Start)).await?,
-                code => code,
-            };
-            if code != Code::Done {
-                eprint(
-                    "note: services that come later in the order were not started; repeat the command for them\n",
-                );
-                return Ok(code);
-            }
-        }
-        Ok(Code::Done)
-    }
-
-    /// Takes back a stop, for the services that ran when the command began.
-    pub async fn resume(&mut self, chosen: &Keys) -> Result<Code, Failure> {
-        let ran = |found: &ServiceView| {
-            runs(found) && !found.service.spec.is_job() && found.service.halt().is_none()
-        };
-        let (mut worst, resume) = (Code::Done, Instruction::of(Operation::Resume));
-        for wave in self.order.waves(chosen) {
-            for key in Vec::from_iter(wave.into_iter().filter(|key| ran(&self.all[key]))) {
-                // A service whose stop was refused still runs.
-                if query::service(self.client, &key).await?.service.halt().is_some() {
-                    worst = worst.worse(self.instruct(vec![key], resume).await?);
-                }
-            }
-        }
-        Ok(worst)
-    }
-
-    /// Only dependencies with `restart: true` have an effect on the order.
-    async fn restart(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
-        let instruction = Instruction { grace, ..Instruction::of(Operation::Restart) };
-        for wave in self.restart_order.waves(chosen) {
-            let awaited =
-                wave.iter().map(|key| (key, &self.restart_order.dependencies(key) & chosen)).collect();
-            let mut code = self.await_conditions(awaited).await?;
-            let (in_turn, at_once): (Vec<_>, Vec<_>) =
-                wave.into_iter().partition(|key| can_take_turns(&self.all[key]));
-            if code == Code::Done {
-                let jobs = at_once
-                    .iter()
-                    .filter(|key| self.all[*key].service.spec.is_job() && runs(&self.all[*key]));
-                self.instruct(jobs.cloned().collect(), Instruction::of(Operation::Stop)).await?;
-                code = self.instruct(at_once, instruction).await?;
-            }
-            for key in in_turn {
-                if code == Code::Done {
-                    code = self.restart_in_turn(key, instruction).await?;
-                }
-            }
-            if code != Code::Done {
-                return Ok(code);
-            }
-        }
-        Ok(Code::Done)
-    }
-
-    /// Restarts each slot once its predecessor is ready again.
-    async fn restart_in_turn(&mut self, key: ServiceKey, instruction: Instruction) -> Result<Code, Failure> {
-        let slots: BTreeSet<Slot> = kept(&self.all[&key]).map(|view| view.replica.slot).collect();
-        for &slot in &slots {
-            let mut code =
-                self.instruct(vec![key.clone()], Instruction { slot: Some(slot), ..instruction }).await?;
-            if code == Code::Done && Some(&slot) != slots.last() {
-                code = self.await_health([key.clone()].into()).await?;
-            }
-            if code != Code::Done {
-                return Ok(code);
-            }
-        }
-        Ok(Code::Done)
-    }
-
-    async fn kill(&mut self, chosen: &Keys, signal: u8) -> Result<Code, Failure> {
-        let running = Vec::from_iter(chosen.iter().filter(|key| runs(&self.all[*key])).cloned());
-        if running.is_empty() {
-            say("no container to kill");
-        }
-        let operation = if signal == SIGKILL { Operation::Kill } else { Operation::Signal(signal) };
-        self.instruct(running, Instruction::of(operation)).await
-    }
-
-    /// Like Docker, changes all that it can, and fails if a running service has the wanted state already.
-    async fn set_paused(&mut self, chosen: &Keys, operation: Operation) -> Result<Code, Failure> {
-        let pauses = operation == Operation::Pause;
-        let running =
-            chosen.iter().filter(|key| runs(&self.all[*key]) || is_paused(&self.all[*key])).cloned();
-        let (unchanged, others): (Vec<_>, Vec<_>) =
-            running.partition(|key| is_paused(&self.all[key]) == pauses);
-        let code = self.instruct(others, Instruction::of(operation)).await?;
-        match unchanged.first() {
-            Some(key) => {
-                Err(Failure::new(format!("{key} is {} paused", if pauses { "already" } else { "not" })))
-            }
-            None => Ok(code),
-        }
-    }
-
-    /// Waits for those of the dependencies of services for which a start is not enough. Optional ones may fail.
-    async fn await_conditions(&mut self, dependents: Vec<(&ServiceKey, Keys)>) -> Result<Code, Failure> {
-        let (mut required, mut optional) = (Keys::new(), Keys::new());
-        for (key, dependencies) in dependents {
-            let spec = &self.all[key].service.spec;
-            for other in dependencies.into_iter().filter(|other| !spec.depends_on_start.contains(&other.name))
-            {
-                let is_optional = spec.depends_on_optional.contains(&other.name);
-                if is_optional { &mut optional } else { &mut required }.insert(other);
-            }
-        }
-        match self.await_goal(&optional - &required, Goal::ReadyUnlessUnhealthy).await? {
-            Code::Interrupted => Ok(Code::Interrupted),
-            _ => self.await_health(required).await,
-        }
-    }
-
-    /// Waits until services are ready, and jobs have succeeded.
-    pub async fn await_health(&mut self, keys: Keys) -> Result<Code, Failure> {
-        self.await_goal(keys, Goal::Ready).await
-    }
-
-    async fn await_goal(&mut self, keys: Keys, of_services: Goal) -> Result<Code, Failure> {
-        let goal = |key: &ServiceKey| {
-            if self.all[key].service.spec.is_job() { Goal::Succeeded } else { of_services }
-        };
-        let goals =
-            keys.into_iter().filter(|key| self.all.contains_key(key)).map(|key| (goal(&key), key)).collect();
-        self.wait(goals).await
-    }
-
-    /// Sends an instruction to services and jobs, and waits until it is carried out.
-    async fn instruct(&mut self, keys: Vec<ServiceKey>, instruction: Instruction) -> Result<Code, Failure> {
-        let mut goals = Vec::new();
-        for key in keys {
-            let goal = match self.all[&key].service.spec.is_job() {
-                true => Some(instruct_job(self.client, &key, instruction.operation).await?),
-                false => self.instruct_service(&key, instruction).await?,
-            };
-            goals.extend(goal.map(|goal| (goal, key)));
-        }
-        self.wait(goals).await
-    }
-
-    /// Returns `None` if a rollout stands in for a restart.
-    async fn instruct_service(
-        &mut self,
-        key: &ServiceKey,
-        instruction: Instruction,
-    ) -> Result<Option<Goal>, Failure> {
-        let request =
-            v1::InstructRequest { service: Some(key.into()), instruction: Some((&instruction).into()) };
-        let answer = match self.is_supported {
-            _ if self.replaced.contains_key(key) => return Ok(None),
-            true => query::answer_for(self.client.instruct(request).await, self.client, key).await,
-            false => Err(unsupported("stops and starts in place")),
-        };
-        let is_too_old =
-            |error: &client::Error| !self.is_supported || error.reason == Some(v1::Reason::NodesTooOld);
-        match answer {
-            Ok(answer) => Ok(Some(Goal::CarriedOut(Instruction { number: answer.number, ..instruction }))),
-            Err(error) if instruction.operation == Operation::Restart && is_too_old(&error) => {
-                warn_of(&[format!("the replicas of {key} are replaced, and lose their own files: {error}")]);
-                self.replaced.insert(key.clone(), rollout::replace_replicas(self.client, key.clone()).await?);
-                Ok(None)
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn wait(&mut self, goals: Vec<(Goal, ServiceKey)>) -> Result<Code, Failure> {
-        if goals.is_empty() {
-            return Ok(Code::Done);
-        }
-        let keys = || goals.iter().map(|(_, key)| key);
-        let (query, names) = (StatusQuery::named(keys()), Vec::from_iter(keys().map(ToString::to_string)));
-        let overdue = "not finished within the timeout; the change continues";
-        let mut driver = Driver::new(Progress::new(), self.time_left());
-        let judge = async |_: &mut Client, answer: &client::status::ClusterStatus| {
-            Ok(goals.iter().map(|(goal, key)| evaluate(*goal, answer.service(key), &answer.nodes)).collect())
-        };
-        driver.watch(self.client, query, &names, overdue, judge).await
-    }
-}
-
-async fn instruct_job(client: &mut Client, key: &ServiceKey, operation: Operation) -> Result<Goal, Failure> {
-    match operation {
-        Operation::Start | Operation::Restart => job::start(client, key).await.map(Goal::RunStarted),
-        Operation::Stop | Operation::Kill => {
-            let cancelled =
-                client.cancel_run(v1::CancelRunRequest { service: Some(key.into()), run: None }).await;
-            // The run may have ended by itself.
-            if cancelled.is_err() && runs(&query::service(client, key).await?) {
-                cancelled?;
-            }
-            Ok(Goal::Idle)
-        }
-        Operation::Resume | Operation::Pause | Operation::Signal(_) => {
-            Err(Failure::new(format!("{key} is a job, whose run cannot be paused or signalled"))
-                .help(format!("wait for its end, or stop it with `wharf job cancel {key}`")))
-        }
-    }
-}
-
-fn kept(found: &ServiceView) -> impl Iterator<Item = &ReplicaView> {
-    found.replicas.iter().filter(|view| view.replica.fills_slot())
-}
-
-fn has_ended(view: &ReplicaView) -> bool {
-    view.observed.as_ref().is_some_and(|seen| seen.has_ended() || seen.is_stopped())
-}
-
-fn is_paused(found: &ServiceView) -> bool {
-    found.service.instruction.operation == Operation::Pause
-}
-
-/// Whether a program of a service or job may be running.
-fn runs(found: &ServiceView) -> bool {
-    match found.service.spec.is_job() {
-        true => found.service.runs.own().any(|run| run.end.is_none()),
-        false => kept(found).any(|view| !has_ended(view)),
-    }
-}
-
-fn needs_start(found: &ServiceView) -> bool {
-    !runs(found) || found.service.instruction.halts() || kept(found).any(has_ended)
-}
-
-/// Whether nothing runs, and nothing will start by itself.
-fn has_finished(found: &ServiceView) -> bool {
-    let has_completed =
-        |view: &&ReplicaView| view.observed.as_ref().is_some_and(|seen| seen.phase == Phase::Completed);
-    !runs(found) && kept(found).filter(has_completed).count() >= found.wanted as usize
-}
-
-/// Whether other replicas can serve while one restarts.
-fn can_take_turns(found: &ServiceView) -> bool {
-    found.wanted > 1
-        && found.ready >= found.wanted
-        && !found.service.instruction.halts()
-        && found.service.spent_slots().is_empty()
+    let (waiting, targets) =
+        (Waiting { wait, timeout: containers.time_left() }, containers.restarted(chosen));
+    wait::for_replicas(containers.client, targets, &waiting).await
 }

@@ -27,6 +27,7 @@ use tokio::time::timeout;
 use super::{
     Mode, command,
     leftovers::{self, COPY_FOR},
+    lifecycle::{Containers, Setback},
     mounted,
     up::{self, Dialect},
 };
@@ -187,8 +188,8 @@ async fn deploy_dependencies(
         return Err(failed());
     }
     let awaited = up::required_health(key, &spec);
-    let mut containers = super::lifecycle::Containers::read(client, [&key.namespace]).await?;
-    containers.await_health(awaited.collect()).await?.is_deployed().then_some(()).ok_or_else(failed)
+    let mut containers = Containers::read(client, [&key.namespace]).await?;
+    Setback::reported(containers.await_health(awaited.collect()).await)?.map_or(Ok(()), |_| Err(failed()))
 }
 
 /// Returns the job for a command of a service.

@@ -10,7 +10,12 @@ pub(super) use deploy_planner::services::Dialect;
 use deploy_planner::{builds::Wanted, services::Treatment};
 use model::{FeatureLevel, Mode as Kind, RestartWhen, ServiceKey, ServiceSpec};
 
-use super::{Mode, Project, attached, down, lifecycle::Containers, local_images, treatments::Treatments};
+use super::{
+    Mode, Project, attached, down,
+    lifecycle::{Containers, Keys, exit_code},
+    local_images,
+    treatments::Treatments,
+};
 use crate::{
     args::{
         self, Global, ProjectFiles, Pull, Waiting,
@@ -170,12 +175,9 @@ pub(super) async fn deploy(
     let is_same =
         |key: &ServiceKey| containers.revision(key) == deployed.service(key).map(|service| service.revision);
     let started = started.into_iter().filter(is_same).collect();
-    let code = code.worse(containers.start(&started).await?);
-    Ok(if args.wait && code.is_deployed() {
-        code.worse(containers.await_health(&started & &treatments.with(&[Treatment::KeepAndStart])).await?)
-    } else {
-        code
-    })
+    let awaited =
+        if args.wait { &started & &treatments.with(&[Treatment::KeepAndStart]) } else { Keys::new() };
+    Ok(code.worse(exit_code(containers.start(&started, awaited).await)?))
 }
 
 /// Deletes services with their anonymous volumes, once nothing else can prevent their deploy.
