@@ -15,6 +15,7 @@ const GROUPS: [&str; 4] = ["user", "control", "node", "shared"];
 const PURE: &[&str] = &[
     "user/compose/src",
     "user/deploy_planner/src",
+    "user/host_planner/src",
     "control/certificates/src",
     "control/consensus/src",
     "control/data_planner/src",

@@ -36,6 +36,8 @@ mod wait;
 use std::process::ExitCode;
 
 use crate::args::{Global, Verb, completion, foreign};
+pub use host_planner::steps;
+
 pub use crate::{
     connect::{answers, at_socket, connect, connect_for},
     credentials::key_files::{BackupSecret, read_passphrase, read_small},
@@ -52,10 +54,7 @@ pub use crate::{
         report, report_wait, say, warn_of,
     },
     signals::Signals,
-    verbs::{
-        administration::{hosts::steps, ui::serve_in_background as serve_dashboard},
-        deploy::dev::make_healthy,
-    },
+    verbs::{administration::ui::serve_in_background as serve_dashboard, deploy::dev::make_healthy},
 };
 
 /// Parses the command line, passes it to `run` before any thread exists, and prints its error.

@@ -1,7 +1,7 @@
 //! `wharf host` and `wharf cluster upgrade`: changes of hosts over SSH.
 //!
 //! Each command sends the program to the hosts (`programs`, `remote`), examines them, shows a plan, and lets that
-//! program execute [`steps`]. Plans follow only from the hosts and the cluster, so a repeated command continues an
+//! program execute [`host_planner::steps`]. Plans follow only from the hosts and the cluster, so a repeated command continues an
 //! interrupted one. Start at `add`.
 
 mod add;
@@ -14,14 +14,10 @@ pub mod upgrade;
 pub mod guests;
 
 mod departure;
-mod plan;
-mod ports;
-mod preparation;
 
 mod cluster;
 mod programs;
 mod remote;
-pub mod steps;
 
 use std::io::{IsTerminal as _, stdin};
 

@@ -1,11 +1,4 @@
-//! `wharf host add`: creates or extends a cluster.
-//!
-//! | the host                       | its place in the cluster | result                                |
-//! |--------------------------------|--------------------------|---------------------------------------|
-//! | has not joined                 | none                     | joins                                 |
-//! | has not joined                 | is down                  | replaces that, with its name and labels |
-//! | has joined, wholly or in part  | exists                   | gets the missing program and daemons  |
-//! | has joined                     | was removed              | joins again, and keeps its volumes    |
+//! `wharf host add`: creates or extends a cluster. [`host_planner::addition`] has the decisions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +7,16 @@ use std::{
 
 use client::{ConnectionTarget, overview, text::shell_word};
 use dial::ssh;
+use futures_util::future::try_join_all;
+use host_planner::{
+    addition::{
+        Host, Part, Plan, Situation, Standing,
+        preparation::{self, Preparation},
+    },
+    members::{Members, Node},
+    reach::{Reach, SERVER},
+    steps::{Daemon, Step},
+};
 use model::{ClusterId, Name, NodeReadiness};
 use proto::v1::{
     self,
@@ -22,19 +25,15 @@ use proto::v1::{
 
 use super::{
     approve,
-    cluster::{Cluster, Member, Members, moved_address},
+    cluster::{Cluster, moved_address},
     departure,
-    plan::{self, Part, Plan},
-    ports::{Reach, SERVER},
-    preparation::{self, Preparation},
     remote::{Opener, Remote},
-    steps::{Daemon, Step},
 };
 use crate::{
     args::{Global, SelectedCluster, hosts::Add},
     connect,
     contexts::{Context, Contexts},
-    exit::{Code, Failure},
+    exit::{Code, Failure, OrFail as _},
     output::{say, warn_of},
 };
 
@@ -42,18 +41,17 @@ use crate::{
 const MAX_CANDIDATES: usize = 8;
 const TOKEN_LIFETIME_MS: u64 = 600_000;
 
-/// The cluster before the command, and the hosts that it has examined.
-struct Situation {
+/// The connections to the cluster and to the hosts that the command has examined.
+struct Addition {
     cluster: Option<Cluster>,
     members: Members,
     hosts: Vec<Remote>,
-    /// The names that the user has chosen, or that hosts inherit, by their destinations.
-    names: BTreeMap<String, String>,
-    obstacles: Vec<String>,
+    /// The reasons why hosts could not be examined.
+    failures: Vec<String>,
 }
 
 pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
-    let Some(mut now) = Situation::examine(global, &args).await? else { return Ok(Code::Done) };
+    let Some(mut now) = Addition::examine(global, &args).await? else { return Ok(Code::Done) };
     let context = context_name(&args)?;
     if let Some(host) = now.hosts.iter().find(|host| now.cluster.is_none() && host.facts.server.is_some())
         && !is_known(host)?
@@ -68,24 +66,18 @@ pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
         }
         now.members = now.cluster.insert(create_context(&context, host).await?).members().await?;
     }
-    let staying = now.replace_lost_hosts().await?;
-    let working = staying.names().filter(|name| !staying.named(name).is_lost());
-    let examined = now.hosts.iter().map(|host| staying.name_of(&host.facts).unwrap_or(&host.destination));
-    let count = BTreeSet::from_iter(working.chain(examined)).len();
-    let usual = now.members.servers.len().max(if count < 3 { 1 } else { 3 });
-    let servers = args.servers.map_or(usual, usize::from);
-
-    let mut reach = now.test_ports(&staying).await?;
-    let preparations = preparation::plan(&now.hosts, &staying, &reach, servers).await;
+    let mut situation = now.situation(&args).await?;
+    let mut reach = now.test_ports(&situation.staying).await?;
+    let preparations = preparation::plan(&situation, &reach);
     let is_prepared = !preparations.is_empty();
     if is_prepared {
-        if !now.prepare(preparations, &staying, &args).await? {
+        if !now.prepare(preparations, &mut situation, &args).await? {
             return Ok(Code::Done);
         }
-        reach = now.test_ports(&staying).await?;
+        reach = now.test_ports(&situation.staying).await?;
     }
 
-    let plan = Plan::new(&now.hosts, &staying, &reach, &now.names, servers);
+    let plan = Plan::new(&situation, &reach);
     warn_of(&plan.warnings);
     if now.cluster.is_some() && args.replica_range.is_some() {
         warn_of(&[
@@ -97,30 +89,27 @@ pub(super) async fn run(global: &Global, args: Add) -> Result<Code, Failure> {
         None => format!("create a cluster, and the context {context}"),
     };
     let mut lines = vec![title];
-    for (host, part) in now.hosts.iter().zip(&plan.parts) {
-        lines.push(describe(host, part, &now.members));
-        let moved =
-            moved_address(host, &now.members).await.filter(|_| args.hosts.contains(&host.destination));
+    for ((remote, host), part) in now.hosts.iter().zip(&situation.hosts).zip(&plan.parts) {
+        lines.push(part.describe(host));
+        let moved = moved_address(remote, &now.members).await.filter(|_| host.is_named);
         lines.extend(moved.map(|address| format!("    all users reach it at {address} from now on")));
     }
-    let mut obstacles = std::mem::take(&mut now.obstacles);
+    let mut obstacles = situation.obstacles;
     obstacles.extend(plan.obstacles.into_iter().filter(|_| !now.hosts.is_empty()));
     if is_prepared && !obstacles.is_empty() {
         let failure = Failure::new("the hosts are prepared, but the cluster is unchanged");
         return Err(obstacles.into_iter().fold(failure, Failure::because));
     }
     if approve(&lines, obstacles, &args.options)? {
-        now.execute(plan.parts, &context, &args).await?;
+        now.execute(&situation.hosts, plan.parts, &context, &args).await?;
     }
     Ok(Code::Done)
 }
 
-impl Situation {
+impl Addition {
     /// Returns `None` if a dry run cannot get further than the return of uninstalled servers.
-    async fn examine(global: &Global, args: &Add) -> Result<Option<Situation>, Failure> {
-        let names =
-            BTreeMap::from_iter(args.hosts.iter().cloned().zip(args.names.iter().map(Name::to_string)));
-        let distinct = BTreeSet::from_iter(names.values()).len();
+    async fn examine(global: &Global, args: &Add) -> Result<Option<Addition>, Failure> {
+        let distinct = BTreeSet::from_iter(chosen_names(args).into_values()).len();
         if !args.names.is_empty() && [args.names.len(), distinct] != [args.hosts.len(); 2] {
             let failure = Failure::new("--name needs a different name for each host, in their order");
             return Err(failure.help("for example: wharf host add root@a root@b --name web-1,web-2"));
@@ -143,14 +132,14 @@ impl Situation {
             }
         }
         let cluster = found?;
-        let obstacles = opener.failures.drain(..).map(|(_, reason)| reason).collect();
+        let failures = opener.failures.drain(..).map(|(_, reason)| reason).collect();
         let mut members = Members::default();
         if let Some(cluster) = &cluster {
             let has_new = opener.hosts.iter().any(|host| host.facts.is_unused);
             members = if has_new { cluster.settled_members().await? } else { cluster.members().await? };
             // The servers take part in the tests of ports, and other hosts can become servers themselves.
             let needs_servers = members.servers.len() < args.servers.unwrap_or(3).into();
-            let nodes = members.nodes.iter().map(|node| node.name()).take(if needs_servers {
+            let nodes = members.nodes.iter().map(|node| node.name.as_str()).take(if needs_servers {
                 MAX_CANDIDATES
             } else {
                 1
@@ -168,57 +157,56 @@ impl Situation {
         }
         let mut hosts = opener.hosts;
         hosts.retain(|host| args.hosts.contains(&host.destination) || members.node_of(&host.facts).is_some());
-        Ok(Some(Situation { cluster, members, hosts, names, obstacles }))
+        Ok(Some(Addition { cluster, members, hosts, failures }))
     }
 
-    /// Gives new hosts the names of the lost ones that they replace. Returns the members without those.
-    async fn replace_lost_hosts(&mut self) -> Result<Members, Failure> {
-        let (members, mut staying) = (&self.members, self.members.clone());
-        let Some(cluster) = &self.cluster else { return Ok(staying) };
-        for Remote { destination, facts, .. } in self.hosts.iter().filter(|host| host.facts.is_unused) {
-            // Other providers use the same private addresses, and other hosts the same names.
-            let has_address =
-                |node: &client::status::NodeView| facts.addresses.contains(&node.node.info.address);
-            let is_same = members.named(&facts.name).node.is_some_and(has_address);
-            let former =
-                cluster.meant_by(members, destination).await?.or(is_same.then(|| facts.name.clone()));
-            // An interrupted command may have removed the lost host already.
-            let mut own = cluster.own_hosts()?.into_iter().filter(|(_, it)| it == destination);
-            let chosen = self.names.get(destination).cloned();
-            let Some(name) = chosen.clone().or(former).or(own.next().map(|(name, _)| name)) else { continue };
-            let member = members.named(&name);
-            if member.is_lost() {
-                self.obstacles.extend(departure::obstacles(cluster, members, &member).await?);
-                staying.nodes.retain(|node| node.name() != name);
-                staying.servers.retain(|server| server.name != name);
-                if self.names.values().all(|taken| *taken != name) {
-                    self.names.insert(destination.clone(), name);
-                }
-            } else if chosen.is_none() {
-                self.obstacles.push(format!(
-                    "{destination} was {name}, which does not count as lost yet; try again in a minute, or choose a --name"
-                ));
+    /// Collects what the plan needs to know.
+    async fn situation(&self, args: &Add) -> Result<Situation, Failure> {
+        let (mut hosts, mut names) = (Vec::new(), chosen_names(args));
+        for remote @ Remote { destination, .. } in &self.hosts {
+            let mut host = Host {
+                destination: destination.clone(),
+                system: remote.system.clone(),
+                facts: remote.facts.clone(),
+                clock_offset_ms: remote.clock_offset_ms,
+                public_addresses: remote.public_addresses().await,
+                is_named: args.hosts.contains(destination),
+                name: names.remove(destination),
+                ..Host::default()
+            };
+            if let Some(cluster) = self.cluster.as_ref().filter(|_| host.facts.is_unused) {
+                host.member_at_destination = cluster.meant_by(&self.members, destination).await?;
+                let own = cluster.own_hosts()?.into_iter().find(|(_, known)| known == destination);
+                host.name_in_context = own.map(|(name, _)| name);
+            }
+            hosts.push(host);
+        }
+        let mut situation = Situation::new(hosts, self.members.clone(), args.servers.map(usize::from));
+        situation.obstacles.splice(..0, self.failures.iter().cloned());
+        if let Some(cluster) = &self.cluster {
+            for lost in situation.replaced.iter().map(|name| self.members.named(name)) {
+                situation.obstacles.extend(departure::obstacles(cluster, &self.members, &lost).await?);
             }
         }
-        Ok(staying)
+        Ok(situation)
     }
 
     /// Shows the preparations, and returns whether they were made.
     async fn prepare(
         &mut self,
         preparations: Vec<Preparation>,
-        members: &Members,
+        situation: &mut Situation,
         args: &Add,
     ) -> Result<bool, Failure> {
         let title = "prepare the hosts; the plan for the cluster follows after that".to_owned();
         let lines = Vec::from_iter([title].into_iter().chain(preparations.iter().map(|it| it.text.clone())));
-        let of_hosts = self.hosts.iter().flat_map(|host| plan::host_obstacles(host, members, &self.names));
-        if !approve(&lines, self.obstacles.iter().cloned().chain(of_hosts).collect(), &args.options)? {
+        if !approve(&lines, situation.early_obstacles(), &args.options)? {
             return Ok(false);
         }
         for Preparation { host, step, .. } in preparations {
             self.hosts[host].execute(step).await?;
             self.hosts[host].examine().await?;
+            situation.hosts[host].facts = self.hosts[host].facts.clone();
         }
         Ok(true)
     }
@@ -229,23 +217,37 @@ impl Situation {
             let name = host.host_name().await;
             addresses.extend(name.map(|name| format!("{name}:{}", SERVER.0)));
         }
-        Reach::test(&self.hosts, addresses).await
+        let (mut reach, mut listening) = (Reach::new(addresses), Vec::new());
+        for (target, host) in self.hosts.iter().enumerate() {
+            let secret = getrandom::u64().or_fail("cannot choose a secret")?;
+            listening.push(host.listen(secret));
+            reach.add_target(target, &host.facts, host.host_name().await, secret);
+        }
+        let listening = try_join_all(listening).await?;
+        let sources = self.hosts.iter().enumerate();
+        reach.passed =
+            try_join_all(sources.map(|(source, host)| host.ask(Step::Probe(reach.probes_of(source)))))
+                .await?;
+        try_join_all(self.hosts.iter().zip(listening).map(|(host, script)| host.finish(script))).await?;
+        Ok(reach)
     }
 
-    async fn execute(self, parts: Vec<Part>, context: &str, args: &Add) -> Result<(), Failure> {
-        let Situation { mut cluster, members: before, hosts, .. } = self;
-        let mut parts = Vec::from_iter(hosts.into_iter().zip(parts));
-        parts.sort_by_key(|(_, part)| !part.is_server);
-        for (host, part) in &mut parts {
-            let is_named = args.hosts.contains(&host.destination);
-            if !is_named && part.is_server == before.server_of(&host.facts).is_some() {
+    async fn execute(
+        self,
+        planned: &[Host],
+        parts: Vec<Part>,
+        context: &str,
+        args: &Add,
+    ) -> Result<(), Failure> {
+        let Addition { mut cluster, members: before, mut hosts, .. } = self;
+        let mut turns = Vec::from_iter(hosts.iter_mut().zip(planned).zip(parts));
+        turns.sort_by_key(|(_, part)| !part.is_server);
+        for ((host, planned), part) in &mut turns {
+            if part.is_bystander(planned) {
                 host.execute(Step::DeleteUploads).await?;
                 continue;
             }
-            // Members change their programs only in upgrades.
-            if before.name_of(&host.facts).is_none() && host.facts.server.is_none()
-                || host.facts.is_uninstalled
-            {
+            if part.installs(&host.facts) {
                 host.execute(Step::Install { program: host.program.clone().into() }).await?;
             }
             let cluster = match &cluster {
@@ -258,7 +260,7 @@ impl Situation {
                     cluster.insert(create_context(context, host).await?)
                 }
             };
-            let replaced = replaced_by(host, part, &before);
+            let replaced = (part.standing == Standing::Replacement).then(|| before.named(&part.name));
             if let Some(lost) = &replaced {
                 cluster.assign(lost, &host.destination)?;
                 departure::remove(cluster, lost).await?;
@@ -268,17 +270,18 @@ impl Situation {
             }
             let members = cluster.members().await?;
             cluster.remember(host, &members).await?;
-            let moved = moved_address(host, &members).await.filter(|_| is_named);
+            let moved = moved_address(host, &members).await.filter(|_| planned.is_named);
             if let Some((node, address)) = members.node_of(&host.facts).zip(moved) {
                 cluster.store_address(node, address).await?;
             }
             if let Some((old, new)) = replaced.and_then(|it| it.node).zip(members.node_of(&host.facts)) {
-                copy_labels(cluster, &old.node, new.node.info.id).await?;
+                copy_labels(cluster, old, new.id).await?;
             }
             host.execute(Step::DeleteUploads).await?;
             say(format_args!("{} is ready", part.name));
         }
-        name_next_steps(cluster.expect("there is a host"), &parts).await
+        let hosts = Vec::from_iter(turns.iter().map(|((host, _), _)| &**host));
+        name_next_steps(cluster.expect("there is a host"), &hosts).await
     }
 }
 
@@ -333,15 +336,13 @@ async fn reinstall(hosts: Vec<&mut Remote>, args: &Add) -> Result<bool, Failure>
     Ok(true)
 }
 
-fn replaced_by<'a>(host: &Remote, part: &Part, members: &'a Members) -> Option<Member<'a>> {
-    let name = members.names().find(|name| *name == part.name)?;
-    members.name_of(&host.facts).is_none().then(|| members.named(name))
+/// Returns the names that the user has chosen, by the destinations of their hosts.
+fn chosen_names(args: &Add) -> BTreeMap<&String, String> {
+    args.hosts.iter().zip(args.names.iter().map(Name::to_string)).collect()
 }
 
-async fn copy_labels(cluster: &Cluster, from: &model::Node, to: model::NodeId) -> Result<(), Failure> {
-    let mut set = BTreeMap::from_iter(
-        from.labels.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))),
-    );
+async fn copy_labels(cluster: &Cluster, from: &Node, to: model::NodeId) -> Result<(), Failure> {
+    let mut set = from.labels.clone();
     if let Some(purpose) = set.remove(model::Node::RESERVED_LABEL) {
         cluster.change(to, Change::Reserve(Reserve { purpose: Some(purpose) })).await?;
     }
@@ -388,23 +389,6 @@ fn is_known(host: &Remote) -> Result<bool, Failure> {
         .flat_map(|(name, context)| context.remote_cluster(name))
         .map(|it| it.token.token.cluster.0);
     Ok(clusters.any(|id| host.facts.clusters().any(|own| own == id)))
-}
-
-fn describe(host: &Remote, part: &Part, members: &Members) -> String {
-    let action = match (
-        members.node_of(&host.facts).is_some(),
-        part.is_server && members.server_of(&host.facts).is_none(),
-    ) {
-        (true, false) if host.facts.is_uninstalled => "gets wharf again",
-        (true, false) if host.facts.agent.is_some_and(|agent| agent.pid.is_none()) => "starts its agent",
-        (true, false) => "stays as it is",
-        (true, true) => "becomes a server too",
-        (false, true) => "becomes a server and a node",
-        (false, false) if part.is_server => "is a server, and becomes a node too",
-        (false, false) => "becomes a node",
-    };
-    let instead = replaced_by(host, part, members).map_or("", |_| " in place of the lost host of that name");
-    format!("  {} ({}, {}) {action}{instead}", part.name, host.destination, host.system)
 }
 
 async fn create_context(name: &str, host: &Remote) -> Result<Cluster, Failure> {
@@ -459,18 +443,18 @@ async fn join(cluster: &Cluster, host: &mut Remote, part: &Part, daemon: Daemon)
         .await
 }
 
-async fn name_next_steps(mut cluster: Cluster, parts: &[(Remote, Part)]) -> Result<(), Failure> {
+async fn name_next_steps(mut cluster: Cluster, hosts: &[&Remote]) -> Result<(), Failure> {
     let problems = overview::problems(&mut cluster.client, None).await.unwrap_or_default().problems;
     warn_of(&Vec::from_iter(problems.into_iter().map(|problem| problem.reason)));
     let members = cluster.members().await?;
-    if members.nodes.iter().any(|node| node.node.info.agent_version != parts[0].0.facts.version) {
+    if members.nodes.iter().any(|node| node.version != hosts[0].facts.version) {
         say("some hosts have another version; `wharf cluster upgrade` gives them this one");
     }
     let mut addresses = Vec::new();
-    for (host, _) in parts {
+    for host in hosts {
         let resolved = host.public_addresses().await;
         let all =
-            members.node_of(&host.facts).into_iter().flat_map(|it| it.node.info.addresses()).chain(resolved);
+            members.node_of(&host.facts).into_iter().flat_map(|it| it.addresses.clone()).chain(resolved);
         addresses.extend(all.min_by_key(|it| !model::is_public(*it)).map(|it| it.to_string()));
     }
     say(format_args!(

@@ -14,14 +14,11 @@ use client::{
     status::NodeView,
 };
 use dial::ssh;
+use host_planner::members::{Member, Members, Node, Server};
 use model::{ClusterId, FeatureLevel, NodeReadiness};
 use proto::v1::{self, MemberPart, change_node_request::Change};
 
-use super::{
-    as_cause, departure,
-    remote::Remote,
-    steps::{Daemon, Facts},
-};
+use super::{as_cause, departure, remote::Remote};
 use crate::{
     args::Global,
     contexts::{Context, Contexts},
@@ -35,33 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Cluster {
     pub client: Client,
     pub context: Option<String>,
-}
-
-/// The servers and nodes, as the leader sees them. The default is a cluster that does not exist yet.
-#[derive(Clone, Default)]
-pub(super) struct Members {
-    pub cluster: u64,
-    pub level: u32,
-    pub servers: Vec<Server>,
-    pub removed_servers: Vec<u64>,
-    pub nodes: Vec<NodeView>,
-}
-
-/// The node and the server of one host.
-pub(super) struct Member<'a> {
-    pub name: &'a str,
-    pub node: Option<&'a NodeView>,
-    pub server: Option<&'a Server>,
-}
-
-#[derive(Clone)]
-pub(super) struct Server {
-    pub id: u64,
-    pub name: String,
-    pub addresses: Vec<String>,
-    pub votes: bool,
-    /// Whether it answers the leader, and has its desired role.
-    pub is_healthy: bool,
 }
 
 impl Cluster {
@@ -101,6 +71,7 @@ impl Cluster {
     pub async fn members(&self) -> Result<Members, Failure> {
         let seen = self.client.cluster().get_cluster(v1::GetClusterRequest {}).await?.into_inner();
         let nodes = query::status(&mut self.client.clone(), StatusQuery::nodes()).await?.nodes;
+        let nodes = nodes.into_iter().map(read_node).collect();
         let mut members = Members { cluster: seen.cluster, level: seen.level, nodes, ..Members::default() };
         for v1::MemberStatus { member, now, level, .. } in seen.members {
             let v1::Member { id, name, address, other_addresses, part, .. } = member.unwrap_or_default();
@@ -241,8 +212,8 @@ impl Cluster {
         }
     }
 
-    pub async fn store_address(&self, node: &NodeView, address: String) -> Result<(), Failure> {
-        self.change(node.node.info.id, Change::SshAddress(address)).await
+    pub async fn store_address(&self, node: &Node, address: String) -> Result<(), Failure> {
+        self.change(node.id, Change::SshAddress(address)).await
     }
 
     pub async fn change(&self, node: model::NodeId, change: Change) -> Result<(), Failure> {
@@ -275,6 +246,18 @@ impl Cluster {
         let mut all = Contexts::read()?;
         all.contexts.entry(name.clone()).and_modify(edit);
         all.write()
+    }
+}
+
+fn read_node(NodeView { node, readiness, .. }: NodeView) -> Node {
+    Node {
+        id: node.info.id,
+        name: node.info.name.to_string(),
+        readiness,
+        addresses: node.info.addresses().collect(),
+        ssh_address: node.ssh_address,
+        version: node.info.agent_version,
+        labels: node.labels.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
     }
 }
 
@@ -312,75 +295,4 @@ pub(super) async fn moved_address(host: &Remote, members: &Members) -> Option<St
 /// Returns a destination without its account.
 fn machine_of(destination: &str) -> &str {
     destination.rsplit_once('@').map_or(destination, |(_, machine)| machine)
-}
-
-impl<'a> Member<'a> {
-    pub fn ssh_address(&self) -> Option<&'a str> {
-        self.node?.node.ssh_address.as_deref()
-    }
-
-    /// Returns whether the cluster has lost contact with all daemons of the host.
-    pub fn is_lost(&self) -> bool {
-        self.node.is_none_or(|node| node.readiness == NodeReadiness::Down)
-            && self.server.is_none_or(|server| !server.is_healthy)
-    }
-}
-
-impl Members {
-    pub fn named<'a>(&'a self, name: &'a str) -> Member<'a> {
-        let node = self.nodes.iter().find(|node| node.name() == name);
-        Member { name, node, server: self.servers.iter().find(|server| server.name == name) }
-    }
-
-    pub fn of(&self, host: &Facts) -> Option<Member<'_>> {
-        Some(Member { name: self.name_of(host)?, node: self.node_of(host), server: self.server_of(host) })
-    }
-
-    pub fn server_of(&self, host: &Facts) -> Option<&Server> {
-        self.servers.iter().find(|server| host.server.is_some_and(|it| it.id == server.id))
-    }
-
-    pub fn node_of(&self, host: &Facts) -> Option<&NodeView> {
-        self.nodes.iter().find(|node| host.agent.is_some_and(|it| it.id == node.node.info.id.0))
-    }
-
-    pub fn name_of(&self, host: &Facts) -> Option<&str> {
-        self.node_of(host).map(NodeView::name).or(self.server_of(host).map(|server| server.name.as_str()))
-    }
-
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.nodes.iter().map(NodeView::name).chain(self.servers.iter().map(|server| server.name.as_str()))
-    }
-
-    pub fn daemons_of(&self, host: &Facts) -> Vec<Daemon> {
-        self.node_of(host)
-            .map(|_| Daemon::Agent)
-            .into_iter()
-            .chain(self.server_of(host).map(|_| Daemon::Server))
-            .collect()
-    }
-
-    /// Describes a daemon of a host that does not work.
-    pub fn fault_of(&self, host: &Facts) -> Option<String> {
-        let server = self.server_of(host).filter(|server| !server.is_healthy);
-        let node = self.node_of(host).filter(|node| node.readiness != NodeReadiness::Ready);
-        server
-            .map(|it| format!("server {} is not up to date with the leader", it.name))
-            .or(node.map(|it| format!("node {} is not ready", it.name())))
-    }
-
-    pub fn refuse_foreign(&self, host: &Remote) -> Option<String> {
-        if host.facts.has_other_data {
-            return Some(format!(
-                "{} runs a daemon without a certificate in /var/lib/wharf; manage that host by hand",
-                host.destination
-            ));
-        }
-        let other = ClusterId(host.facts.clusters().find(|id| *id != self.cluster)?);
-        Some(format!(
-            "{} belongs to another cluster, {other}: remove it there with `wharf host rm`. If that cluster is gone, run \
-             `wharf host uninstall` on the host, and move /var/lib/wharf away",
-            host.destination
-        ))
-    }
 }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use client::volumes;
 use dial::ssh;
+use host_planner::members::{Member, Members, Server};
 use model::NodeReadiness;
 use proto::v1;
 
-use super::cluster::{Cluster, Member, Members, Server};
+use super::cluster::Cluster;
 use crate::{args, exit::Failure, verbs::administration::node};
 
 /// Returns the reasons why the cluster would lose data or its quorum.
@@ -16,7 +17,7 @@ pub(super) async fn obstacles(
     members: &Members,
     member: &Member<'_>,
 ) -> Result<Vec<String>, Failure> {
-    let mut all = Vec::from_iter(member.server.and_then(|server| quorum_obstacle(members, server)));
+    let mut all = Vec::from_iter(member.server.and_then(|server| members.quorum_obstacle(server)));
     let Some(node) = member.node else { return Ok(all) };
     let (name, client) = (member.name, &mut cluster.client.clone());
     let volumes = volumes::list(client, None).await?;
@@ -43,7 +44,7 @@ pub(super) async fn obstacles(
         return Ok(all);
     }
     // Servers below level 22 make no forecast. All volumes then count as staying.
-    let forecast = client.forecast_drain(v1::ForecastDrainRequest { node: node.node.info.id.0 }).await;
+    let forecast = client.forecast_drain(v1::ForecastDrainRequest { node: node.id.0 }).await;
     let fates = forecast.map(|answer| answer.into_inner().volumes).unwrap_or_default();
     let staying = there.filter(|key| !fates.iter().any(|it| it.moves && it.name == *key));
     all.extend(
@@ -51,21 +52,6 @@ pub(super) async fn obstacles(
             .map(|key| format!("{name} has the volume {key}; move it with `wharf volume move {key} --wait`")),
     );
     Ok(all)
-}
-
-fn quorum_obstacle(members: &Members, leaving: &Server) -> Option<String> {
-    let staying = || members.servers.iter().filter(|server| server.votes && server.id != leaving.id);
-    match (staying().count(), staying().filter(|server| server.is_healthy).count()) {
-        (0, _) => Some(format!(
-            "{} is the only server; add another with `wharf host add --servers 2 HOST`, or end the cluster with `wharf host \
-             uninstall` on each host",
-            leaving.name
-        )),
-        (all, working) if working <= all / 2 => Some(format!(
-            "the cluster would lose its quorum: {working} of the other {all} servers work; repair them first"
-        )),
-        _ => None,
-    }
 }
 
 /// Removes the node, which must be drained or down, and the server.

@@ -7,11 +7,12 @@ use std::path::Path;
 
 use client::{ConnectionTarget, RemoteCluster};
 use dial::ssh;
+use host_planner::members::Members;
 use model::FeatureLevel;
 use proto::v1;
 
 use super::{
-    cluster::{Cluster, Members, portable},
+    cluster::{Cluster, portable},
     remote::Remote,
 };
 use crate::{args::Global, connect, credentials::key_files::read_text, exit::Failure, output::warn_of};

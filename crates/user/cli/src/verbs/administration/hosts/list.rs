@@ -32,7 +32,7 @@ pub(super) async fn run(global: &Global, options: &ListOptions) -> Result<Code, 
             name,
             node: member.node.map(|node| node.readiness.as_str()),
             server: member.server.map(|server| if server.is_healthy { "ready" } else { "down" }),
-            version: member.node.map(|it| it.node.info.agent_version.as_str()),
+            version: member.node.map(|it| it.version.as_str()),
             ssh: cluster.destinations(&member)?.into_iter().next(),
         });
     }

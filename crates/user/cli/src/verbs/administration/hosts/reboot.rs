@@ -12,17 +12,14 @@ use client::{
     query::{self, StatusQuery},
     status::{ClusterStatus, NodeView},
 };
+use host_planner::members::Members;
 use model::{NodeId, Scheduling, ServiceKey};
 use proto::v1::{
     self,
     change_node_request::{Change, Cordon, Drain, Label, Uncordon},
 };
 
-use super::{
-    approve, as_cause,
-    cluster::{Cluster, Members},
-    remote::Remote,
-};
+use super::{approve, as_cause, cluster::Cluster, remote::Remote};
 use crate::{
     args::{Global, hosts::Reboot},
     exit::{Code, Failure},
@@ -103,12 +100,12 @@ impl Run<'_> {
             }
             let host = cluster.open(&members, named, &args.options.from).await?;
             let destination = &host.destination;
-            let node = members.node_of(&host.facts);
+            let node = members.node_of(&host.facts).map(|node| node.id);
+            let seen = status.nodes.iter().find(|it| Some(it.node.info.id) == node);
             let stage =
-                node.map_or(RebootProgress::Due, |it| checks::stage(it, &host.facts.boot_id, status.now));
+                seen.map_or(RebootProgress::Due, |it| checks::stage(it, &host.facts.boot_id, status.now));
             obstacles.extend(obstacle(&host, &members, stage).map(|it| format!("{destination}: {it}")));
-            let (name, node) =
-                (members.name_of(&host.facts).unwrap_or(named), node.map(|it| it.node.info.id));
+            let name = members.name_of(&host.facts).unwrap_or(named);
             if turns.iter().all(|turn| turn.name != name) {
                 turns.push(Turn { name: name.to_owned(), host, node, stage, interrupted: [].into() });
             }
@@ -270,7 +267,8 @@ impl Run<'_> {
     }
 
     async fn node(&self, id: NodeId) -> Result<NodeView, Failure> {
-        let found = self.cluster.members().await?.nodes.into_iter().find(|it| it.node.info.id == id);
+        let all = query::status(&mut self.cluster.client.clone(), StatusQuery::nodes()).await?.nodes;
+        let found = all.into_iter().find(|it| it.node.info.id == id);
         found.ok_or_else(|| Failure::new(format!("node {id} was removed")))
     }
 
@@ -287,15 +285,13 @@ impl Run<'_> {
 }
 
 fn obstacle(Remote { facts, .. }: &Remote, members: &Members, stage: RebootProgress) -> Option<String> {
-    let mut daemons =
-        members.server_of(facts).and(facts.server).into_iter().chain(members.node_of(facts).and(facts.agent));
     if members.name_of(facts).is_none() {
         Some("it is not a host of this cluster".to_owned())
     } else if stage != RebootProgress::Due {
         None
     } else if own_boot_id().is_some_and(|own| own.trim() == facts.boot_id.trim()) {
         Some("this command runs there, and would end with it; run it on another machine".to_owned())
-    } else if daemons.any(|daemon| daemon.pid.is_none()) {
+    } else if !members.are_supervised(facts) {
         Some("systemd does not run its daemons, so they would not return".to_owned())
     } else {
         None

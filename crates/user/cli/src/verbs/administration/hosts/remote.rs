@@ -13,6 +13,7 @@ use std::{
 use client::text::shell_word;
 use dial::ssh::{Destination, Login, Ssh};
 use futures_util::{StreamExt as _, stream};
+use host_planner::steps::{Facts, Step, UPLOADS};
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -23,7 +24,6 @@ use zeroize::Zeroizing;
 use super::{
     as_cause,
     programs::{self, Program, Programs},
-    steps::{Facts, Step, UPLOADS},
 };
 use crate::{
     credentials::hidden_input,

@@ -11,15 +11,13 @@
 use std::time::Duration;
 
 use client::ConnectionTarget;
-use model::NodeReadiness;
-
-use super::{
-    approve, as_cause,
-    cluster::{Cluster, Member, Members},
-    departure,
-    remote::Remote,
+use host_planner::{
+    members::{Member, Members},
     steps::Step,
 };
+use model::NodeReadiness;
+
+use super::{approve, as_cause, cluster::Cluster, departure, remote::Remote};
 use crate::{
     args::{self, Global, hosts::Options},
     exit::{Code, Failure},
@@ -142,5 +140,5 @@ fn host_obstacles(host: &Remote, members: &Members, member: Option<&Member<'_>>)
             host.destination
         )
     });
-    members.refuse_foreign(host).into_iter().chain(elsewhere).collect()
+    members.refuse_foreign(&host.destination, &host.facts).into_iter().chain(elsewhere).collect()
 }

@@ -10,13 +10,17 @@ use client::{
     query::{self, StatusQuery},
 };
 use dial::ssh;
+use host_planner::{
+    members::Members,
+    steps::{Daemon, Step},
+    upgrade::{is_older, obstacles, rank},
+};
 use model::{ClusterId, Desired, Subject};
 
 use super::{
     approve, as_cause,
-    cluster::{Cluster, Members},
+    cluster::Cluster,
     remote::{Opener, Remote},
-    steps::{Daemon, Facts, Step},
 };
 use crate::{
     args::{self, Global, hosts::Upgrade},
@@ -44,16 +48,10 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
     client::nodes::wait_until_known(&cluster.client).await?;
     let members = cluster.members().await?;
     hosts.retain(|host| args.hosts.contains(&host.destination) || members.name_of(&host.facts).is_some());
-    // An interrupted upgrade may have left a host broken.
-    hosts.sort_by_key(|host| {
-        (
-            members.fault_of(&host.facts).is_none(),
-            host.facts.upgraded_at.is_none(),
-            host.facts.server.is_none(),
-        )
-    });
+    hosts.sort_by_key(|host| rank(&host.facts, &members));
 
-    let mut obstacles = obstacles(&hosts, &members);
+    let examined = Vec::from_iter(hosts.iter().map(|host| (host.destination.as_str(), &host.facts)));
+    let mut obstacles = obstacles(&examined, &members);
     for host in hosts.iter().filter(|host| !host.facts.is_current && !args.downgrade) {
         let newer = host.installed_facts().await.filter(|installed| is_older(&host.facts, installed));
         obstacles.extend(newer.map(|installed| {
@@ -66,7 +64,7 @@ pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
     let is_blocked = !obstacles.is_empty();
     obstacles.splice(..0, failures.into_iter().map(|(_, reason)| reason).filter(|_| is_blocked));
     let lines = hosts.iter().map(|Remote { destination, facts, .. }| {
-        let present = members.node_of(facts).map_or("another version", |it| &it.node.info.agent_version);
+        let present = members.node_of(facts).map_or("another version", |it| &it.version);
         let verb = if facts.is_current { "has".to_owned() } else { format!("changes from {present} to") };
         format!("  {} ({destination}) {verb} {}", members.name_of(facts).unwrap_or_default(), facts.version)
     });
@@ -118,16 +116,6 @@ async fn remember(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Compares the numbers of two programs, and then the times of their commits.
-fn is_older(one: &Facts, other: &Facts) -> bool {
-    let number = |it: &Facts| {
-        Vec::from_iter(it.version.split(['.', '+', '-']).take(3).map(|part| part.parse::<u64>().ok()))
-    };
-    let are_dated = one.committed_at > 0 && other.committed_at > 0;
-    number(one) < number(other)
-        || number(one) == number(other) && are_dated && one.committed_at < other.committed_at
-}
-
 /// Takes back an interrupted upgrade that may have cost the quorum. Returns whether there was one.
 async fn revert_servers(global: &Global, args: &Upgrade) -> Result<bool, Failure> {
     let mut opener = Opener::new(&args.options.from);
@@ -156,49 +144,6 @@ async fn revert_servers(global: &Global, args: &Upgrade) -> Result<bool, Failure
         host.execute(Step::Revert { daemons }).await?;
     }
     Ok(true)
-}
-
-fn obstacles(hosts: &[Remote], members: &Members) -> Vec<String> {
-    let is_missing = |id| {
-        !hosts.iter().flat_map(|host| host.facts.server.iter().chain(&host.facts.agent)).any(|it| it.id == id)
-    };
-    let servers = members.servers.iter().filter(|it| is_missing(it.id)).map(|it| it.name.as_str());
-    let missing: BTreeSet<_> = members
-        .nodes
-        .iter()
-        .filter(|it| is_missing(it.node.info.id.0))
-        .map(|it| it.name())
-        .chain(servers)
-        .collect();
-    let mut all = Vec::from_iter(missing.iter().map(|name| match members.named(name).is_lost() {
-        true => format!(
-            "{name} was not examined, and is down; start it, or remove it with `wharf host rm {name}`"
-        ),
-        false => format!(
-            "{name} was not examined; name your login there, as in `wharf cluster upgrade root@{name}`"
-        ),
-    }));
-    for Remote { destination, facts, .. } in hosts {
-        let mut daemons = members
-            .server_of(facts)
-            .and(facts.server)
-            .into_iter()
-            .chain(members.node_of(facts).and(facts.agent));
-        let obstacle = match members.fault_of(facts) {
-            _ if members.name_of(facts).is_none() => "it is not a host of this cluster".to_owned(),
-            _ if facts.level < members.level => {
-                format!("{} is too old for the cluster's data; use a newer release", facts.version)
-            }
-            _ if facts.upgraded_at.is_some() || facts.is_current => continue,
-            Some(fault) => format!("{fault}; repair that first"),
-            None if daemons.any(|it| it.pid.is_none()) => {
-                "systemd does not run its daemons; upgrade by hand: deploy/reference/upgrade.md".to_owned()
-            }
-            None => continue,
-        };
-        all.push(format!("{destination}: {obstacle}"));
-    }
-    all
 }
 
 async fn back_up(cluster: &Cluster, members: &Members) -> Result<(), Failure> {
@@ -243,7 +188,7 @@ async fn upgrade(cluster: &Cluster, host: &mut Remote, members: &Members) -> Res
         if processes(host) != earlier || earlier.iter().flatten().any(|it| it.pid.is_none()) {
             return Ok(Some("a daemon ends again and again".to_owned()));
         } else if !host.facts.is_current
-            || now.node_of(&host.facts).is_some_and(|it| it.node.info.agent_version != host.facts.version)
+            || now.node_of(&host.facts).is_some_and(|it| it.version != host.facts.version)
         {
             return Ok(Some("a daemon does not run the new program".to_owned()));
         }
@@ -303,22 +248,4 @@ async fn finish(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
         .await?;
     say(format_args!("all hosts are upgraded and healthy, at feature level {level}"));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_decide_before_the_times_of_commits() {
-        let program = |version: &str, committed_at| Facts {
-            version: version.to_owned(),
-            committed_at,
-            ..Facts::default()
-        };
-        assert!(is_older(&program("0.9.0+b", 2), &program("0.10.0+a", 1)));
-        assert!(!is_older(&program("0.10.0", 1), &program("0.9.0+b", 2)));
-        assert!(is_older(&program("0.5.0+b", 1), &program("0.5.0+a", 2)));
-        assert!(!is_older(&program("0.5.0", 0), &program("0.5.0+a", 2)));
-    }
 }

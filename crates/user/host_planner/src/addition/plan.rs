@@ -2,53 +2,48 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    cluster::Members,
-    ports::{OF_NODES, Reach, SERVER},
-    remote::Remote,
+use super::{Host, Part, Situation, Standing};
+use crate::{
+    members::Members,
+    reach::{OF_NODES, Reach, SERVER},
 };
 
 /// The difference from which `wharf status` reports a clock.
 const MAX_CLOCK_OFFSET_MS: u64 = 30_000;
 
-#[derive(Default)]
-pub(super) struct Plan {
+#[derive(Debug, Default)]
+pub struct Plan {
     /// In the order of the hosts.
     pub parts: Vec<Part>,
     pub obstacles: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-#[derive(Default)]
-pub(super) struct Part {
-    pub name: String,
-    pub is_server: bool,
-    pub advertise: Option<String>,
-    /// The addresses of the servers with which the host joins.
-    pub servers: Vec<String>,
-}
-
 impl Plan {
-    /// `chosen` has the names of hosts by their destinations. `servers` is the number that the cluster should have.
-    pub fn new(
-        hosts: &[Remote],
-        members: &Members,
-        reach: &Reach,
-        chosen: &BTreeMap<String, String>,
-        servers: usize,
-    ) -> Plan {
+    pub fn new(situation: &Situation, reach: &Reach) -> Plan {
+        let Situation { hosts, staying: members, servers, .. } = situation;
         let (mut plan, mut warned) = (Plan::default(), BTreeMap::<_, Vec<_>>::new());
-        let mut names: BTreeSet<String> =
-            members.names().map(str::to_owned).chain(chosen.values().cloned()).collect();
-        for host @ Remote { destination, facts, .. } in hosts {
+        let mut names: BTreeSet<String> = members
+            .names()
+            .map(str::to_owned)
+            .chain(hosts.iter().filter_map(|host| host.name.clone()))
+            .collect();
+        for host @ Host { destination, facts, .. } in hosts {
             // Images of providers give all hosts the same name.
             let numbered = (2..).map(|number| format!("{:.59}-{number}", facts.name));
             let free =
                 || [facts.name.clone()].into_iter().chain(numbered).find(|name| names.insert(name.clone()));
-            plan.obstacles.extend(host_obstacles(host, members, chosen));
-            let (present, chosen) = (members.name_of(facts), chosen.get(destination).map(String::as_str));
+            plan.obstacles.extend(host_obstacles(host, members));
+            let (present, chosen) = (members.name_of(facts), host.name.as_deref());
             let name = present.or(chosen).map(str::to_owned).or_else(free).expect("the numbers do not end");
-            plan.parts.push(Part { name, is_server: facts.server.is_some(), ..Part::default() });
+            let standing = Standing::of(facts, &name, &situation.members);
+            plan.parts.push(Part {
+                name,
+                standing,
+                is_server: facts.server.is_some(),
+                advertise: None,
+                servers: Vec::new(),
+            });
             if members.node_of(facts).is_some() {
                 continue;
             }
@@ -59,7 +54,7 @@ impl Plan {
                 .into_iter()
                 .map(|(text, hosts)| format!("{}: {text}", model::listing::first_few(hosts, 3))),
         );
-        plan.choose_servers(hosts, members, reach, servers);
+        plan.choose_servers(hosts, members, reach, *servers);
         if plan.parts.iter().any(|part| part.is_server) || !members.servers.is_empty() {
             plan.find_servers(hosts, members, reach);
         }
@@ -73,7 +68,7 @@ impl Plan {
         plan
     }
 
-    fn choose_servers(&mut self, hosts: &[Remote], members: &Members, reach: &Reach, wanted: usize) {
+    fn choose_servers(&mut self, hosts: &[Host], members: &Members, reach: &Reach, wanted: usize) {
         let joining = hosts
             .iter()
             .zip(&self.parts)
@@ -108,7 +103,7 @@ impl Plan {
         }
     }
 
-    fn find_servers(&mut self, hosts: &[Remote], members: &Members, reach: &Reach) {
+    fn find_servers(&mut self, hosts: &[Host], members: &Members, reach: &Reach) {
         let servers: Vec<usize> = (0..hosts.len()).filter(|at| self.parts[*at].is_server).collect();
         let founder = servers.first().filter(|_| members.servers.is_empty());
         let is_early = |at: &&usize| Some(*at) == founder || members.server_of(&hosts[**at].facts).is_some();
@@ -130,7 +125,7 @@ impl Plan {
     }
 
     /// One direction is enough for two nodes.
-    fn check_nodes(&mut self, hosts: &[Remote], reach: &Reach) {
+    fn check_nodes(&mut self, hosts: &[Host], reach: &Reach) {
         let new = || hosts.iter().enumerate().filter(|(_, host)| host.facts.agent.is_none());
         let is_open =
             |source, target| OF_NODES.iter().all(|port| !reach.addresses(source, target, *port).is_empty());
@@ -164,14 +159,10 @@ impl Plan {
 }
 
 /// Returns the obstacles that do not depend on other hosts.
-pub(super) fn host_obstacles(
-    host: &Remote,
-    members: &Members,
-    chosen: &BTreeMap<String, String>,
-) -> Vec<String> {
-    let (Remote { destination, facts, .. }, mut all) = (host, Vec::new());
+pub(super) fn host_obstacles(host: &Host, members: &Members) -> Vec<String> {
+    let (Host { destination, facts, .. }, mut all) = (host, Vec::new());
     let is_new = members.node_of(facts).is_none();
-    all.extend(chosen.get(destination).and_then(|name| name_obstacle(name, members.name_of(facts), members)));
+    all.extend(host.name.as_ref().and_then(|name| name_obstacle(name, members.name_of(facts), members)));
     // A restored copy of a cluster has the id of the original, and counts its servers as removed.
     if facts.has_leader && facts.server.is_some_and(|it| members.removed_servers.contains(&it.id)) {
         all.push("its server works in another copy of this cluster; if that is obsolete, run `wharf host uninstall` there".to_owned());
@@ -189,7 +180,7 @@ pub(super) fn host_obstacles(
         all.push("the program is older than the cluster; use a newer release".to_owned());
     }
     members
-        .refuse_foreign(host)
+        .refuse_foreign(destination, facts)
         .into_iter()
         .chain(all.iter().map(|it| format!("{destination}: {it}")))
         .collect()

@@ -4,29 +4,24 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use model::listing::first_few;
 
-use super::{
-    cluster::Members,
-    ports::{Reach, SERVER},
-    remote::Remote,
+use super::{Host, Situation};
+use crate::{
+    reach::{Reach, SERVER},
     steps::Step,
 };
 
-pub(super) struct Preparation {
+#[derive(Debug)]
+pub struct Preparation {
     /// The position of the host.
     pub host: usize,
     pub step: Step,
     pub text: String,
 }
 
-/// `servers` is the number that the cluster should have.
-pub(super) async fn plan(
-    hosts: &[Remote],
-    members: &Members,
-    reach: &Reach,
-    servers: usize,
-) -> Vec<Preparation> {
+pub fn plan(situation: &Situation, reach: &Reach) -> Vec<Preparation> {
+    let Situation { hosts, staying: members, servers, .. } = situation;
     let (mut all, mut vacant) = (Vec::new(), servers.saturating_sub(members.servers.len()));
-    for (at, Remote { destination, facts, .. }) in hosts.iter().enumerate() {
+    for (at, Host { destination, facts, .. }) in hosts.iter().enumerate() {
         if facts.server.is_some_and(|it| members.removed_servers.contains(&it.id)) {
             let text = format!("  on {destination}, delete the data of its removed server");
             all.push(Preparation { host: at, step: Step::ForgetServer, text });
@@ -40,12 +35,12 @@ pub(super) async fn plan(
         let mut sources = BTreeSet::<Ipv4Addr>::new();
         for (source, other) in hosts.iter().enumerate().filter(|(source, _)| *source != at) {
             if reach.addresses(source, at, SERVER).is_empty() {
-                sources.extend(other.facts.addresses.iter().copied().chain(other.public_addresses().await));
+                sources.extend(other.facts.addresses.iter().chain(&other.public_addresses));
             }
         }
         if !is_server && !sources.is_empty() {
-            let others = members.nodes.iter().filter(|node| members.name_of(facts) != Some(node.name()));
-            sources.extend(others.flat_map(|it| it.node.info.addresses()));
+            let others = members.nodes.iter().filter(|node| members.name_of(facts) != Some(&node.name));
+            sources.extend(others.flat_map(|it| &it.addresses));
         }
         if !sources.is_empty() {
             let text = format!(
