@@ -62,6 +62,13 @@ create_bucket() {
 }
 # Prints the number after the words $2 in the statistics of the slot $1.
 count() { garage json-api GetNodeStatistics "{\"node\": \"$(id "$1")\", \"body\": null}" | grep -oP " $2 +\K[0-9]+"; }
+# Two members can lack different objects, so equal numbers of entries prove nothing before all have finished a repair.
+has_synced() {
+    for slot in 1 2 3; do
+        workers=$(garage --rpc-host "$(address $slot)" worker list) || return
+        [ "$(grep -cE ' (object|version|block_ref) sync +- +- +0 ' <<<"$workers")" = 3 ] || return
+    done
+}
 has_tables() {
     for slot in 1 2 3; do
         for table in object version block_ref; do
@@ -72,9 +79,9 @@ has_tables() {
 has_blocks() {
     wanted=$(count "$WHARF_SLOT" 'RC entries:') && [ "$(find $data/data -mindepth 3 -type f | wc -l)" -ge "$wanted" ]
 }
+copy_tables() { garage repair --all-nodes --yes tables && retry has_synced && has_tables; }
 fill() {
-    retry garage repair --all-nodes --yes tables
-    retry has_tables
+    retry copy_tables
     retry garage repair --yes blocks
     retry has_blocks
     rm $data/empty
