@@ -154,7 +154,7 @@ mod full {
         laptop.ok("wharf host add root@10.77.0.11; wharf token create bob --role admin | wharf context add slow --address ssh://root@10.77.0.11:23");
         for command in ["wharf --context slow whoami", "wharf host add root@10.77.0.11:23"] {
             laptop.ok(&format!(
-            "rm -rf log /run/user/65534/wharf-ssh; ({command} >log 2>&1; echo ended with $? >>log) >&- 2>&- &"
+            ": >log; rm -rf /run/user/65534/wharf-ssh; ({command} >log 2>&1; echo ended with $? >>log) >&- 2>&- &"
         ));
             let log = |text: &str| {
                 wait_for(text, Duration::from_secs(60), || {
