@@ -62,10 +62,9 @@ impl World {
             (_, Subject::Service(key) | Subject::Job(key)) => {
                 view.state.service(key).is_some_and(|service| !self.is_healthy(view, service))
             }
-            (_, Subject::Route { service, .. }) => view
-                .state
-                .service(service)
-                .is_some_and(|service| service.wanted() == 0 || !self.is_healthy(view, service)),
+            (_, Subject::Route { service, .. }) => view.state.service(service).is_some_and(|service| {
+                service.wanted() == 0 || service.halt().is_some() || !self.is_healthy(view, service)
+            }),
             _ => view.state.services().any(|service| !self.is_healthy(view, service)),
         }
     }

@@ -34,6 +34,7 @@ fn rare_seeds_violate_no_invariant() {
         1547,
         2_027_010_187,
         1_247_373_521,
+        2_013_882_059,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
