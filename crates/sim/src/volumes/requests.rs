@@ -84,8 +84,11 @@ impl World {
                 continue;
             };
             if let Some(content) = self.volumes.uploaded.remove(&new.current.id) {
-                self.volumes.written.insert(new.key.clone(), (content, new.current.id));
-                self.volumes.abandoned.insert(old.current.id);
+                // After an earlier restore of the group, a member can still write to the copy from before that one.
+                let written = self.volumes.written.insert(new.key.clone(), (content, new.current.id));
+                self.volumes
+                    .abandoned
+                    .extend(written.map(|(_, copy)| copy).into_iter().chain([old.current.id]));
             }
             for snapshot in new.kept.iter().filter(|kept| old.copies().all(|known| known != kept.copy)) {
                 let has = self.volumes.copies.get(&snapshot.copy.id).and_then(|directory| directory.content);
