@@ -138,3 +138,15 @@ fn an_update_fails_if_it_crashes_after_seconds_or_answers_only_with_errors() {
     shop.wait_for(VISITS, "[200]");
     hosts.end();
 }
+
+#[test]
+fn a_stop_lets_no_loop_begin_its_next_command() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    let command = "[sh, -c, 'while true; do echo dump; busybox sleep 9999; done']";
+    shop.write(&format!("\n  backup: {{<<: *brief, stop_grace_period: 30s, command: {command}}}"));
+    shop.ok("wharf up -d");
+    shop.wait_for("wharf exec backup -- busybox ps", "busybox sleep 9999\n");
+    assert_eq!(shop.ok("wharf compose stop >&2; wharf logs backup | grep -c dump"), "1\n");
+    hosts.end();
+}

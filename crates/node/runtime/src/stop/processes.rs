@@ -50,18 +50,19 @@ pub(super) fn tree(first: &ProcessId, pids: &[i32], signal: i32) -> io::Result<T
 
 fn describe(pid: i32, stat: &Stat, children: &[i32], signal: i32) -> io::Result<Process> {
     let reaction = reaction(&fs::read_to_string(format!("/proc/{pid}/status"))?, signal);
-    let foreground = match children.is_empty() || !is_shell(pid)? {
-        true => Vec::new(),
+    let is_script = !children.is_empty() && is_shell(pid)?;
+    let foreground = match is_script {
+        false => Vec::new(),
         // A shell without job control starts background processes with /dev/null as input (POSIX 2.9.3.1). The
         // processes that it waits for share its own standard input.
-        false => children
+        true => children
             .iter()
             .copied()
             .filter(|child| sys::share_file(pid, *child, libc::STDIN_FILENO))
             .collect(),
     };
     let id = ProcessId { pid, start: stat.start };
-    Ok(Process { age_ms: id.age_ms(), id, parent: stat.parent, reaction, foreground })
+    Ok(Process { age_ms: id.age_ms(), id, parent: stat.parent, reaction, is_script, foreground })
 }
 
 fn reaction(status: &str, signal: i32) -> Reaction {

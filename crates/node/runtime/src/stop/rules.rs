@@ -13,7 +13,8 @@
 //! The last row needs wharf's init, which keeps the container until all processes have ended. If the container ends
 //! with the main process, a shell that the signal would kill gets it after the program that it waits for
 //! ([`First::Follows`]). The kernel protects a PID 1 without a handler from the signal. Such a process is killed once
-//! the processes that it had started have ended, since nothing else could end it ([`First::Main`]).
+//! the processes that it had started have ended, since nothing else could end it ([`First::Main`]). In both cases, a
+//! shell is suspended first. It would otherwise begin its next command, such as a new dump over the finished one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +53,8 @@ pub(super) struct Process {
     pub(super) id: ProcessId,
     pub(super) parent: i32,
     pub(super) reaction: Reaction,
+    /// Whether it is a shell with children.
+    pub(super) is_script: bool,
     /// The children that a shell waits for before it continues; empty for other processes.
     pub(super) foreground: Vec<i32>,
     pub(super) age_ms: u64,
@@ -105,7 +108,11 @@ impl Progress {
 /// The next actions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Next {
+    /// The shells that get SIGSTOP, before any process gets the signal.
+    pub(super) suspend: Vec<ProcessId>,
     pub(super) signal: Vec<ProcessId>,
+    /// The shells that get SIGCONT after the signal, which then ends them.
+    pub(super) resume: Vec<ProcessId>,
     /// Whether no remaining process can end by itself.
     pub(super) kill: bool,
     /// The time of the next check, unless a process ends earlier.
@@ -130,6 +137,8 @@ pub(super) struct Rules {
     /// For a protected PID 1: the processes that existed when the stop began, and the time when the last of them ended.
     started: Option<BTreeSet<ProcessId>>,
     alone_since: Option<u64>,
+    /// Whether that process is a shell that has had children.
+    is_script: bool,
     /// The time for a foreground job to end by itself, and the deadline of each job.
     job_wait_ms: u64,
     jobs: BTreeMap<ProcessId, u64>,
@@ -151,6 +160,7 @@ impl Rules {
             orphaned: BTreeMap::new(),
             started: None,
             alone_since: None,
+            is_script: false,
         }
     }
 
@@ -183,6 +193,7 @@ impl Rules {
                 tree.children(&process.id).for_each(|child| self.visit(child, now_ms, tree, next))
             }
             Reaction::Dies if ends_container && self.is_postponed(process, tree) => {
+                next.suspend.push(process.id.clone());
                 let programs = self.progress.postponed.clone();
                 let of_shell = programs.iter().filter(|(shell, _)| *shell == process.id);
                 let alive = of_shell.filter_map(|(_, program)| tree.get(program));
@@ -226,10 +237,13 @@ impl Rules {
     }
 
     fn signal(&mut self, id: &ProcessId, next: &mut Next) {
-        let Progress { kind, first, main, signalled, .. } = &mut self.progress;
+        let Progress { kind, first, main, signalled, postponed, .. } = &mut self.progress;
         signalled.insert(id.clone());
-        // Such an init forwards the signal, possibly as another one that it is configured with.
-        let goes_through_init = *kind == First::Follows && id == main;
+        let is_suspended = postponed.iter().any(|(shell, _)| shell == id);
+        next.resume.extend(is_suspended.then(|| id.clone()));
+        // Such an init forwards the signal, possibly as another one that it is configured with. A suspended shell has to
+        // have it before it continues.
+        let goes_through_init = *kind == First::Follows && id == main && !is_suspended;
         next.signal.push(if goes_through_init { first.clone() } else { id.clone() });
     }
 
@@ -257,13 +271,15 @@ impl Rules {
     /// Ends a PID 1 to which the kernel does not deliver the signal, because it has no handler.
     fn end_protected(&mut self, first: &Process, now_ms: u64, tree: &Tree, next: &mut Next) {
         let others = || tree.0.iter().map(|process| &process.id).filter(|id| **id != first.id);
+        self.is_script |= first.is_script;
+        next.suspend.extend(self.is_script.then(|| first.id.clone()));
         self.visit_adopted(&first.id, now_ms, tree, next);
         let started = self.started.get_or_insert_with(|| others().cloned().collect());
         if others().any(|id| started.contains(id)) {
             return;
         }
-        // A PID 1 without any other process has nothing to finish.
-        let wait_ms = if started.is_empty() { 0 } else { PROTECTED_INIT_WAIT_MS };
+        // A PID 1 without any other process has nothing to finish, and a suspended one cannot.
+        let wait_ms = if started.is_empty() || self.is_script { 0 } else { PROTECTED_INIT_WAIT_MS };
         let due = *self.alone_since.get_or_insert(now_ms) + wait_ms;
         next.kill = now_ms >= due;
         if !next.kill {

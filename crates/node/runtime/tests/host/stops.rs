@@ -77,11 +77,11 @@ fn a_program_behind_a_shell_has_time_to_end(host: &Host) {
     assert_eq!((killed, ending), (false, Ending::Signal(15)));
     assert_eq!(log, ["ready", "asked", "done"]);
 
-    // As PID 1, the shell does not get the signal, and continues after the program.
+    // As PID 1, the shell does not get the signal. It is killed before its next command.
     let request = start(host, false, script);
     let (killed, ending, log) = stop(host, &request);
-    assert_eq!((killed, ending), (false, Ending::Code(0)));
-    assert_eq!(log, ["ready", "asked", "done", "after"]);
+    assert_eq!((killed, ending), (true, Ending::Signal(9)));
+    assert_eq!(log, ["ready", "asked", "done"]);
 
     // A container of an earlier version, whose init ends with the shell.
     let request = start(host, true, script);
@@ -91,7 +91,7 @@ fn a_program_behind_a_shell_has_time_to_end(host: &Host) {
     std::fs::write(&path, state.to_string()).unwrap();
     let (killed, _, log) = stop(host, &request);
     assert!(!killed);
-    assert_eq!(log[..3], ["ready", "asked", "done"]);
+    assert_eq!(log, ["ready", "asked", "done"]);
 }
 
 fn a_shell_with_a_trap_does_not_delay_its_program(host: &Host) {

@@ -19,6 +19,7 @@ fn tree(text: &str) -> Tree {
             id: id(pid.parse().unwrap()),
             parent: parent.parse().unwrap(),
             reaction,
+            is_script: more.contains(&"waits"),
             foreground,
             age_ms,
         }
@@ -31,7 +32,9 @@ fn id(pid: i32) -> ProcessId {
 }
 
 fn words(next: &Next) -> String {
-    let signal = next.signal.iter().map(|id| format!("signal {}", id.pid));
+    let sent = [("suspend", &next.suspend), ("signal", &next.signal), ("resume", &next.resume)];
+    let signal =
+        sent.into_iter().flat_map(|(verb, ids)| ids.iter().map(move |id| format!("{verb} {}", id.pid)));
     let kill = next.kill.then(|| "kill".to_owned());
     let again = next.again_at_ms.map(|at| format!("again at {at}"));
     signal.chain(kill).chain(again).collect::<Vec<_>>().join(", ")
@@ -152,12 +155,16 @@ fn a_shell_whose_end_ends_the_container_gets_the_signal_last() {
     check(
         First::Follows,
         &[
-            (0, "1<0 handles, 2<1 dies waits 3, 3<2 dies waits 4, 4<3 handles", "signal 4"),
-            (5, "1<0 handles, 2<1 dies waits 3, 3<2 dies waits 6, 6<3 dies", "signal 3"),
-            // Sent to the init, which forwards it.
-            (9, "1<0 handles, 2<1 dies waits 7, 7<2 dies", "signal 1"),
+            (
+                0,
+                "1<0 handles, 2<1 dies waits 3, 3<2 dies waits 4, 4<3 handles",
+                "suspend 2, suspend 3, signal 4",
+            ),
+            (5, "1<0 handles, 2<1 dies waits 3, 3<2 dies", "suspend 2, signal 3, resume 3"),
+            (9, "1<0 handles, 2<1 dies", "signal 2, resume 2"),
         ],
     );
+    // Sent to the init, which forwards it.
     check(First::Follows, &[(0, "1<0 handles, 2<1 handles, 3<2 handles", "signal 1")]);
 }
 
@@ -167,9 +174,22 @@ fn a_protected_first_process_is_killed_after_what_it_had_started() {
     check(
         First::Main,
         &[
-            (0, "1<0 dies waits 2, 2<1 handles", "signal 2"),
-            (5, "1<0 dies waits 3, 3<1 dies", "again at 1005"),
-            (1005, "1<0 dies waits 3, 3<1 dies", "signal 3, kill"),
+            (0, "1<0 dies, 2<1 handles", "signal 2"),
+            (5, "1<0 dies, 3<1 dies", "again at 1005"),
+            (1005, "1<0 dies, 3<1 dies", "signal 3, kill"),
+        ],
+    );
+}
+
+#[test]
+fn a_protected_shell_begins_no_further_command_while_its_program_has_the_grace_period() {
+    let waiting = "1<0 dies waits 2, 2<1 handles";
+    check(
+        First::Main,
+        &[
+            (0, waiting, "suspend 1, signal 2"),
+            (900, waiting, "suspend 1"),
+            (950, "1<0 dies", "suspend 1, kill"),
         ],
     );
 }
