@@ -191,6 +191,7 @@ fn running(replica: u64) -> v1::Observed {
             image_probe: None,
             limits: Default::default(),
             written_bytes: None,
+            failed_check: None,
         }],
         message: None,
         longest_ready_ms: Some(0),

@@ -353,6 +353,7 @@ mod tests {
                 image_probe: None,
                 limits: Default::default(),
                 written: None,
+                failed_check: None,
             };
             assert_eq!(exit_words(&container), words);
         }

@@ -49,7 +49,7 @@ pub enum Event {
     /// The result of `RunHooks`.
     HooksEnded { id: ContainerId, kind: model::HookKind, result: Result<(), String> },
     /// The result of `Probe`.
-    Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
+    Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ProbeFailure> },
     /// The result of `Freeze`: whether the containers are frozen now, or the reason of a failure.
     Frozen { replica: ReplicaId, result: Result<bool, String> },
     /// A client supplies the command of an attached attempt, as [`super::Core::check_attach`] has allowed.
@@ -211,6 +211,21 @@ impl ActionError {
 
     pub fn of_replica(reason: impl Into<String>) -> ActionError {
         ActionError { reason: reason.into(), fault: Fault::Replica }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProbeFailure {
+    pub error: ActionError,
+    /// Whether the probe had no result within its timeout.
+    pub is_late: bool,
+    /// See [`model::FailedCheck::output`].
+    pub output: String,
+}
+
+impl From<ActionError> for ProbeFailure {
+    fn from(error: ActionError) -> ProbeFailure {
+        ProbeFailure { error, is_late: false, output: String::new() }
     }
 }
 

@@ -8,7 +8,7 @@ use model::{Bytes, CheckTiming, Millis, Phase, Probe, ProbeAction, Timestamp, pr
 
 use crate::{
     action::{Action, ProbeTarget},
-    event::{ActionError, ProbeKind},
+    event::{ActionError, ProbeFailure, ProbeKind},
     probes::{Prober, Schedule, Verdict},
     record::ContainerStage,
     replica::{Drain, Effects, EndingReason, Replica, Role},
@@ -64,7 +64,7 @@ impl Replica {
             Ok(target) => {
                 out.actions.push(Action::Probe { id: self.container_id(index), kind, target, timeout });
             }
-            Err(error) => self.probed(now, index, kind, Err(error)),
+            Err(error) => self.probed(now, index, kind, Err(error.into())),
         }
     }
 
@@ -97,7 +97,7 @@ impl Replica {
         now: Timestamp,
         index: usize,
         kind: ProbeKind,
-        result: Result<(), ActionError>,
+        result: Result<(), ProbeFailure>,
     ) {
         let Some(spec) = self.probe_spec(index, kind) else { return };
         let has_timing = self.check_timing(index).is_some();
@@ -125,7 +125,7 @@ impl Replica {
     }
 
     /// Whether probe results still matter. They do not once the container or its replica is being stopped or paused.
-    fn is_supervised(&self, index: usize) -> bool {
+    pub(super) fn is_supervised(&self, index: usize) -> bool {
         let live = &self.live[index];
         self.record.phase == Phase::Running
             && live.pending_end.is_none()

@@ -56,8 +56,8 @@ use model::{Assignment, ContentId, Digest, Observed, Phase, ReplicaId, Timestamp
 pub use action::{Action, Change, Condition, ContainerExit, ProbeTarget, SIGTERM, StopSignal, Volumes};
 pub use endpoints::ServiceEndpoints;
 pub use event::{
-    ActionError, ContainerStatus, Event, Fault, Inventory, Ports, Prepared, ProbeKind, ShutdownReason,
-    Started,
+    ActionError, ContainerStatus, Event, Fault, Inventory, Ports, Prepared, ProbeFailure, ProbeKind,
+    ShutdownReason, Started,
 };
 pub use id::{ContainerId, ContainerIdError};
 pub use observe::Overview;

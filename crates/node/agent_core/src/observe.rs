@@ -1,6 +1,8 @@
 //! The observed state of a replica, as reported to the control plane.
 
-use model::{Assignment, ContainerObserved, ContainerState, Desired, Observed, Phase, ServiceKey, Slot};
+use model::{
+    Assignment, ContainerObserved, ContainerState, Desired, FailedCheck, Observed, Phase, ServiceKey, Slot,
+};
 
 use crate::{
     event::{ActionError, Fault},
@@ -80,7 +82,16 @@ impl Replica {
             image_probe: self.image_probe(index),
             limits: self.live[index].limits,
             written: self.live[index].written,
+            failed_check: self.failed_check(index),
         }
+    }
+
+    fn failed_check(&self, index: usize) -> Option<FailedCheck> {
+        let live = &self.live[index];
+        let is_unready =
+            matches!(self.record.containers[index].stage, ContainerStage::Running { ready: false, .. });
+        let prober = live.startup.as_ref().or(live.readiness.as_ref());
+        prober.filter(|_| is_unready && self.is_supervised(index))?.failed_check()
     }
 
     /// Returns what the replica waits for, or its last problem. The text must not contain values that change by
@@ -152,7 +163,8 @@ impl Replica {
                 Some(format!("container {name}: {}; waiting to start it again{hint}", exit.cause))
             }
             ContainerStage::Running { ready, .. } => {
-                let failing = |prober: &Option<Prober>| prober.as_ref()?.last_error.clone();
+                let failing =
+                    |prober: &Option<Prober>| Some(prober.as_ref()?.last_error.as_ref()?.error.clone());
                 let say = |kind: &str, ActionError { reason, fault }| match fault {
                     Fault::Replica => format!("container {name}: {kind} probe fails: {reason}"),
                     Fault::Node => {

@@ -7,9 +7,9 @@
 //! A container that initializes gets *patient* probes first, at the times of Docker's health checks.
 
 use backoff::Backoff;
-use model::{Millis, Probe, Timestamp};
+use model::{FailedCheck, Millis, Probe, Timestamp};
 
-use crate::event::{ActionError, Fault};
+use crate::event::{Fault, ProbeFailure};
 
 /// The pauses of an eager probe. They stay short even if its interval is long, because rollouts wait for readiness.
 const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);
@@ -39,7 +39,7 @@ pub(super) struct Prober {
     successes: u32,
     failures: u32,
     /// The last failure, until the probe succeeds.
-    pub(super) last_error: Option<ActionError>,
+    pub(super) last_error: Option<ProbeFailure>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +95,11 @@ impl Prober {
         self.last_error.is_none().then(|| self.next_at.since(schedule.started))
     }
 
+    pub(super) fn failed_check(&self) -> Option<FailedCheck> {
+        let ProbeFailure { is_late, output, .. } = self.last_error.as_ref()?;
+        Some(FailedCheck { output: output.clone(), is_slow: *is_late && matches!(self.pace, Pace::Steady) })
+    }
+
     /// Creates a prober that runs once per interval, starting at `first`.
     pub(super) fn steady(first: Timestamp) -> Prober {
         Prober::new(first, Pace::Steady)
@@ -120,7 +125,7 @@ impl Prober {
         &mut self,
         now: Timestamp,
         probe: &Probe,
-        result: Result<(), ActionError>,
+        result: Result<(), ProbeFailure>,
     ) -> Verdict {
         if !self.in_flight {
             return Verdict::Undecided;
@@ -138,17 +143,17 @@ impl Prober {
                 if self.successes >= probe.successes { Verdict::Succeeds } else { Verdict::Undecided }
             }
             // The probe did not reach the container, so it proves nothing about it.
-            Err(error @ ActionError { fault: Fault::Node, .. }) => {
-                self.last_error = Some(error);
+            Err(failure) if failure.error.fault == Fault::Node => {
+                self.last_error = Some(failure);
                 self.next_at = now + interval.min(NODE_PAUSE);
                 Verdict::Undecided
             }
-            Err(error @ ActionError { fault: Fault::Replica, .. }) => {
-                let detail = error.reason.clone();
+            Err(failure) => {
+                let detail = failure.error.reason.clone();
                 self.successes = 0;
                 let counts = self.after_failure(now, interval);
                 self.failures = self.failures.saturating_add(u32::from(counts));
-                self.last_error = Some(error);
+                self.last_error = Some(failure);
                 if self.failures >= probe.failures.max(1) {
                     Verdict::Fails(detail)
                 } else {
@@ -191,6 +196,7 @@ impl Prober {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ActionError;
     use model::ProbeAction;
 
     fn probe(interval_ms: u64, successes: u32, failures: u32) -> Probe {
@@ -206,7 +212,7 @@ mod tests {
             assert!(prober.begin(now));
             asked.push(now.0);
             if let Verdict::Fails(_) =
-                prober.handle_result(now, probe, Err(ActionError::of_replica("refused")))
+                prober.handle_result(now, probe, Err(ActionError::of_replica("refused").into()))
             {
                 return (asked, now.0);
             }
@@ -243,10 +249,10 @@ mod tests {
     fn only_consecutive_successes_count() {
         let probe = probe(100, 2, 1);
         let mut prober = Prober::steady(Timestamp(0));
-        let mut ask = |result| {
+        let mut ask = |result: Result<(), ActionError>| {
             let now = prober.wake().unwrap();
             prober.begin(now);
-            prober.handle_result(now, &probe, result)
+            prober.handle_result(now, &probe, result.map_err(Into::into))
         };
         assert_eq!(ask(Ok(())), Verdict::Undecided);
         assert_eq!(ask(Err(ActionError::of_node("no descriptors"))), Verdict::Undecided);

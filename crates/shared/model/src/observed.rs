@@ -174,6 +174,22 @@ pub struct ContainerObserved {
     /// The size of the writable layer without volumes. `None` before the first measurement, and from agents that do not
     /// measure it.
     pub written: Option<Bytes>,
+    /// Set while the startup or readiness probe keeps the container from being ready. Agents below feature level 24
+    /// report none.
+    pub failed_check: Option<FailedCheck>,
+}
+
+/// The last failure of a probe. [`Observed::message`] has its reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailedCheck {
+    /// The end of the output of its command. Like logs, it is untrusted text, and is never part of the stored state.
+    pub output: String,
+    /// Whether the probe has passed since the start of the process, and now only times out.
+    pub is_slow: bool,
+}
+
+impl FailedCheck {
+    pub const MAX_OUTPUT_BYTES: usize = 1 << 10;
 }
 
 impl ContainerObserved {

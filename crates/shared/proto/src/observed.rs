@@ -1,8 +1,8 @@
 //! Conversions of observed state: replicas, containers and their exits.
 
 use model::{
-    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, LimitHits, Millis, Observed, ObservedHooks,
-    ObservedIpv6, Protocol, ReplicaId, Stop, Timeline, Timestamp,
+    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, LimitHits, Millis, Observed,
+    ObservedHooks, ObservedIpv6, Protocol, ReplicaId, Stop, Timeline, Timestamp,
 };
 
 use crate::{
@@ -76,7 +76,9 @@ table::conversions! {
         // Agents of earlier versions do not count reached limits.
         limits: with(|limits| Some(limits.into()), |wire| wire.unwrap_or_default().try_into()?),
         written as written_bytes: optional_newtype(Bytes),
+        failed_check: optional,
     }
+    FailedCheck as container_observed::FailedCheck { output: same, is_slow: same }
     LimitHits as container_observed::LimitsReached {
         memory: same,
         pids: same,

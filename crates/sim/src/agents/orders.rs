@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use agent_core::{Action, ActionError, ContainerId, Event, Prepared, ProbeKind, Started};
+use agent_core::{Action, ActionError, ContainerId, Event, Prepared, ProbeFailure, ProbeKind, Started};
 use model::{Assignment, Desired, Exit, ExitCause, Millis, Phase, ReplicaId};
 
 use super::{BalancerUpdate, Node};
@@ -271,6 +271,8 @@ impl World {
         if let Err(reason) = &result {
             self.cx.log(format_args!("node {node}: {} probe of {id} fails: {reason}", kind.as_str()));
         }
+        let result =
+            result.map_err(|error| ProbeFailure { is_late: error.reason == "timeout", ..error.into() });
         self.agent_receives(node, incarnation, Event::Probed { id, kind, result });
     }
 

@@ -276,6 +276,7 @@ fn unseen(replica: ReplicaId) -> Observed {
         image_probe: None,
         limits: Default::default(),
         written: None,
+        failed_check: None,
     };
     Observed {
         ipv6: None,

@@ -244,6 +244,7 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
             image_probe: None,
             limits: Default::default(),
             written: None,
+            failed_check: None,
         }],
         message: None,
         closed_ports: Vec::new(),

@@ -233,6 +233,7 @@ fn failed_replica_keeps_its_resources_while_a_sidecar_runs() {
             image_probe: None,
             limits: Default::default(),
             written: None,
+            failed_check: None,
         }]
     };
     cluster.see_with(1, Phase::Failed, beside(ContainerState::Running { pid: 5, since: NOW, ready: true }));

@@ -88,6 +88,8 @@ pub(crate) fn limit_observed(observed: &mut [Observed]) {
         messages.for_each(|message| truncate(message, MAX_REPLICA_MESSAGE_BYTES));
         let exits = one.containers.iter_mut().filter_map(|container| container.last_exit.as_mut());
         exits.for_each(|exit| limit_cause(&mut exit.cause));
+        let checks = one.containers.iter_mut().filter_map(|container| container.failed_check.as_mut());
+        checks.for_each(|check| truncate(&mut check.output, MAX_REPLICA_MESSAGE_BYTES));
         let probes = one.containers.iter_mut().filter_map(|container| container.image_probe.as_mut());
         probes.for_each(|probe| limit_probe(&mut probe.action));
     }
@@ -231,6 +233,7 @@ mod tests {
             image_probe: None,
             limits: Default::default(),
             written: None,
+            failed_check: None,
         };
         let mut observed = [Observed {
             ipv6: None,

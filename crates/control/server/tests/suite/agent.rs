@@ -304,6 +304,7 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         image_probe: None,
         limits: Default::default(),
         written: None,
+        failed_check: None,
     };
     Observed {
         ipv6: None,

@@ -331,6 +331,6 @@ impl WorkerContext {
 }
 
 /// Turns a panic into a failure of the node. The core shows it as the message of the replica, and retries.
-async fn contained<T>(action: impl Future<Output = Result<T, ActionError>>) -> Result<T, ActionError> {
+async fn contained<T, E: From<ActionError>>(action: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     contain(Box::pin(action)).await.map_err(|panic| node_error(&panic))?
 }

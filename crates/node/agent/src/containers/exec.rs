@@ -1,16 +1,25 @@
 //! Runs additional processes in a container, for probes and for users.
 
+use std::{fs::File, io, os::fd::OwnedFd, pin::pin};
+
 use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
+use model::FailedCheck;
 use proto::v1::{ExecSettings, exec_settings::Lifetime, file_operation::Operation};
 use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, FileOperation, StartError};
-use tokio::io::Interest;
+use tokio::{
+    io::{AsyncReadExt as _, Interest},
+    net::unix::pipe::Receiver,
+};
 
 use crate::{
     async_fd,
     fault::{classify_start, node_error},
     host::Host,
 };
+
+/// The default capacity of a pipe. Source: pipe(7).
+const PIPE_BYTES: usize = 64 << 10;
 
 mod process;
 
@@ -45,20 +54,60 @@ impl From<StartError> for NotStarted {
     }
 }
 
-/// Runs the command of a probe. Dropping the future kills the command and its children.
-pub(crate) async fn check(host: &Host, id: &ContainerId, command: &[String]) -> Result<(), ActionError> {
-    succeed(host, id, Command { argv: command.to_vec(), has_values: true, ..Command::default() }).await
+/// Runs the command of a probe, and keeps the end of its output. Dropping the future kills the command and its children.
+pub(crate) async fn check(
+    host: &Host,
+    id: &ContainerId,
+    command: &[String],
+    output: &mut Vec<u8>,
+) -> Result<(), ActionError> {
+    let open = || {
+        let (reader, writer) = pipe()?;
+        let stdio = ExecStdio::Fds {
+            stdin: File::open("/dev/null")?.into(),
+            stdout: writer.try_clone()?,
+            stderr: writer,
+        };
+        Ok::<_, io::Error>((Receiver::from_owned_fd(reader)?, stdio))
+    };
+    let (mut reader, stdio) = open().map_err(|error| node_error(&error))?;
+    let command = Command { argv: command.to_vec(), has_values: true, ..Command::default() };
+    let mut keep = |part: &[u8]| {
+        output.extend(part);
+        output.drain(..output.len().saturating_sub(FailedCheck::MAX_OUTPUT_BYTES));
+    };
+    let (mut running, mut buffer) = (pin!(run(host, id, command, stdio)), vec![0; PIPE_BYTES]);
+    let result = loop {
+        tokio::select! {
+            result = &mut running => break result,
+            Ok(length @ 1..) = reader.read(&mut buffer) => keep(&buffer[..length]),
+        }
+    };
+    // A descendant can keep the pipe open, so its end is not awaited.
+    let length = rustix::io::read(&reader, &mut buffer[..]).unwrap_or_default();
+    keep(&buffer[..length]);
+    result
 }
 
 /// Runs a command without input and output, and fails unless it exits with 0.
 pub(crate) async fn succeed(host: &Host, id: &ContainerId, command: Command) -> Result<(), ActionError> {
-    let stdio = null_stdio()?;
+    run(host, id, command, null_stdio()?).await
+}
+
+async fn run(host: &Host, id: &ContainerId, command: Command, stdio: ExecStdio) -> Result<(), ActionError> {
     let mut exec = start(host, id, command, stdio).await.map_err(|error| error.error)?;
     match wait(&mut exec).await.map_err(ActionError::of_node)? {
         ExecStatus::Code(0) => Ok(()),
         ExecStatus::Code(code) => Err(ActionError::of_replica(format!("exit code {code}"))),
         ExecStatus::Signal(signal) => Err(ActionError::of_replica(format!("killed by signal {signal}"))),
     }
+}
+
+/// Creates a pipe that any user of the container can open again as `/dev/stdout` or `/dev/stdin`.
+pub(crate) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (read, write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+    rustix::fs::fchmod(&write, rustix::fs::Mode::from_raw_mode(0o666))?;
+    Ok((read, write))
 }
 
 pub(crate) fn null_stdio() -> Result<ExecStdio, ActionError> {
@@ -115,7 +164,7 @@ fn file_operation(settings: &ExecSettings) -> Option<FileOperation> {
 
 /// Waits for the exit without blocking a thread.
 pub(crate) async fn wait(exec: &mut Exec) -> Result<ExecStatus, String> {
-    let words = |error: std::io::Error| format!("cannot wait for the command: {error}");
+    let words = |error: io::Error| format!("cannot wait for the command: {error}");
     let watched = async_fd::watch(exec, Interest::READABLE).map_err(words)?;
     let _ready = watched.readable().await.map_err(words)?;
     exec.status().map_err(words)

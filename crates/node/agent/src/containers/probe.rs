@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use agent_core::{ActionError, ContainerId, ProbeTarget};
+use agent_core::{ActionError, ContainerId, ProbeFailure, ProbeTarget};
 use bytes::Bytes;
 use error_chain::chain;
 use http_body_util::Empty;
@@ -22,7 +22,7 @@ pub(crate) async fn run(
     id: &ContainerId,
     target: &ProbeTarget,
     timeout: Millis,
-) -> Result<(), ActionError> {
+) -> Result<(), ProbeFailure> {
     host.freezes.outside(id.replica, || run_once(host, id, target, timeout)).await
 }
 
@@ -31,22 +31,27 @@ async fn run_once(
     id: &ContainerId,
     target: &ProbeTarget,
     timeout: Millis,
-) -> Result<(), ActionError> {
+) -> Result<(), ProbeFailure> {
     let candidates = |address: SocketAddrV4| -> Vec<SocketAddr> {
         let all = host.probed_addresses(id.replica, *address.ip());
         all.into_iter().map(|ip| (ip, address.port()).into()).collect()
     };
+    let mut output = Vec::new();
     let attempt = async {
         match target {
             ProbeTarget::Tcp { address } => connect(&candidates(*address)).await.map(drop),
             ProbeTarget::Http { address, path, host } => {
                 get(&candidates(*address), path, host.as_ref()).await
             }
-            ProbeTarget::Exec { command } => exec::check(host, id, command).await,
+            ProbeTarget::Exec { command } => exec::check(host, id, command, &mut output).await,
         }
     };
-    let late = |_| Err(ActionError::of_replica(format!("no answer within {timeout}")));
-    tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await.unwrap_or_else(late)
+    let (error, is_late) = match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => (error, false),
+        Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")), true),
+    };
+    Err(ProbeFailure { error, is_late, output: String::from_utf8_lossy(&output).trim().to_owned() })
 }
 
 /// Connects to the first of the addresses that accepts. They have the same port.

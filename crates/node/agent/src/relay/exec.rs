@@ -213,10 +213,10 @@ async fn begin(
             pollable(tty.try_clone().map_err(pipe_error)?, Interest::READABLE).map_err(pipe_error)?;
         return Ok((command, Pipes { stdin: Some(stdin), outputs: vec![(stdout, false)] }));
     }
-    let (stdout, command_stdout) = pipe().map_err(pipe_error)?;
-    let (stderr, command_stderr) = pipe().map_err(pipe_error)?;
+    let (stdout, command_stdout) = exec::pipe().map_err(pipe_error)?;
+    let (stderr, command_stderr) = exec::pipe().map_err(pipe_error)?;
     let (command_stdin, stdin) = if start.stdin {
-        let (read, write) = pipe().map_err(pipe_error)?;
+        let (read, write) = exec::pipe().map_err(pipe_error)?;
         (read, Some(pollable(write, Interest::WRITABLE).map_err(pipe_error)?))
     } else {
         (std::fs::File::open("/dev/null").map_err(pipe_error)?.into(), None)
@@ -226,13 +226,6 @@ async fn begin(
     let stdout = pollable(stdout, Interest::READABLE).map_err(pipe_error)?;
     let stderr = pollable(stderr, Interest::READABLE).map_err(pipe_error)?;
     Ok((command, Pipes { stdin, outputs: vec![(stdout, false), (stderr, true)] }))
-}
-
-/// Creates a pipe that any user of the container can open again as `/dev/stdout` or `/dev/stdin`.
-fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (read, write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
-    rustix::fs::fchmod(&write, rustix::fs::Mode::from_raw_mode(0o666))?;
-    Ok((read, write))
 }
 
 fn pollable(fd: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {

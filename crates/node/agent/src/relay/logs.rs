@@ -358,6 +358,7 @@ mod tests {
                 image_probe: None,
                 limits: model::LimitHits::default(),
                 written: None,
+                failed_check: None,
             };
             previous_run(&name, &[container], |at| at + model::Millis(60_000))
         };

@@ -2825,11 +2825,23 @@ pub struct ContainerObserved {
     /// The size of the writable layer without volumes. Absent if it was not measured.
     #[prost(uint64, optional, tag = "10")]
     pub written_bytes: ::core::option::Option<u64>,
+    /// Present while the startup or readiness probe keeps the container from being ready.
+    #[prost(message, optional, tag = "11")]
+    pub failed_check: ::core::option::Option<container_observed::FailedCheck>,
     #[prost(oneof = "container_observed::State", tags = "2, 3, 4, 5")]
     pub state: ::core::option::Option<container_observed::State>,
 }
 /// Nested message and enum types in `ContainerObserved`.
 pub mod container_observed {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct FailedCheck {
+        /// The end of the output of its command.
+        #[prost(string, tag = "1")]
+        pub output: ::prost::alloc::string::String,
+        /// Whether the probe has passed since the start of the process, and now only times out.
+        #[prost(bool, tag = "2")]
+        pub is_slow: bool,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Waiting {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -143,6 +143,7 @@ fn observed(replica: &Replica, state: ContainerState, last_exit: Option<ExitCaus
             }),
             limits: LimitHits { memory: u64::from(!is_ready), pids: 0, cpu: 0 },
             written: is_ready.then_some(Bytes(1_300_000)),
+            failed_check: None,
         }],
         closed_ports: Vec::new(),
         instruction: Default::default(),

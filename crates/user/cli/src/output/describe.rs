@@ -243,6 +243,9 @@ fn container(page: &mut Page, container: &ContainerObserved, clock: &Clock) {
         let ran = model::waiting::roughly(exit.ran_for);
         page.line(format_args!("      last exit at {} after {ran}: {}", clock.time(exit.at), exit.cause));
     }
+    for line in client::wait::last_log_lines::of_check(container) {
+        page.line(format_args!("      check | {line}"));
+    }
     if let Some(written) = container.written {
         page.line(format_args!("      {} written outside mounts and volumes", written.roughly()));
     }

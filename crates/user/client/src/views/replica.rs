@@ -91,6 +91,8 @@ pub struct Container {
     pub last_exit: Option<Exit>,
     pub limits_reached: LimitsReached,
     pub written_bytes: Option<u64>,
+    /// The end of the output of its health check, while that fails.
+    pub check_output: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -122,6 +124,7 @@ fn container(container: &ContainerObserved) -> Container {
         }),
         limits_reached: LimitsReached { memory: limits.memory, pids: limits.pids, cpu: limits.cpu },
         written_bytes: container.written.map(|written| written.0),
+        check_output: container.failed_check.as_ref().map(|check| check.output.clone()),
     }
 }
 

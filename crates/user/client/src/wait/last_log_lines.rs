@@ -95,6 +95,12 @@ fn last(mut lines: Vec<v1::LogLine>) -> Vec<String> {
     last
 }
 
+/// Returns the last lines that the failing health check of a container has printed.
+pub fn of_check(container: &ContainerObserved) -> Vec<String> {
+    let all = Vec::from_iter(container.failed_check.iter().flat_map(|check| check.output.lines()));
+    all[all.len().saturating_sub(MAX_LINES)..].iter().map(|line| printable(line)).collect()
+}
+
 /// Returns the failures of a service whose log lines may explain them, each with a heading: the failed revision, and
 /// replicas whose containers exit repeatedly.
 pub fn failures(found: &ServiceView) -> Vec<(String, LogSource)> {

@@ -213,6 +213,7 @@ pub(crate) fn unseen(replica: ReplicaId) -> Observed {
         image_probe: None,
         limits: Default::default(),
         written: None,
+        failed_check: None,
     };
     Observed {
         ipv6: None,
@@ -324,6 +325,7 @@ pub(crate) fn failing(seen: &mut Observed, now: Timestamp, code: u8) {
         image_probe: None,
         limits: Default::default(),
         written: None,
+        failed_check: None,
     });
 }
 

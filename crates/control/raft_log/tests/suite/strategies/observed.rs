@@ -102,17 +102,13 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
         cpu,
     });
     let image_probe = option::of(super::spec::probe());
-    (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size())).prop_map(
-        |(name, state, restarts, last_exit, image_probe, limits, written)| ContainerObserved {
-            name,
-            state,
-            restarts,
-            last_exit,
-            image_probe,
-            limits,
-            written,
-        },
-    )
+    let check = option::of(
+        (".{0,9}", bool::ANY).prop_map(|(output, is_slow)| model::FailedCheck { output, is_slow }),
+    );
+    (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size()), check)
+        .prop_map(|(name, state, restarts, last_exit, image_probe, limits, written, failed_check)| {
+            ContainerObserved { failed_check, name, state, restarts, last_exit, image_probe, limits, written }
+        })
 }
 
 pub(crate) fn stop() -> impl Strategy<Value = Stop> {

@@ -116,7 +116,7 @@ impl Dialogue {
             "probed" => {
                 let kind = ProbeKind::ALL;
                 let kind = kind.into_iter().find(|kind| kind.as_str() == rest[1]).unwrap();
-                self.send(Event::Probed { id: container(rest[0]), kind, result: ok_or_error(&rest[2..]) })
+                self.send(Event::Probed { id: container(rest[0]), kind, result: probe_result(&rest[2..]) })
             }
             // hooked CONTAINER postStart|preStop ok|REASON
             "hooked" => {
@@ -434,6 +434,17 @@ fn ok_or_words(words: &[&str]) -> Result<(), String> {
 }
 
 /// Parses a result: `ok`, a failure of the replica, or after `not-now` a failure of the node.
+/// `late` is a timeout, and the words after `prints` are the output.
+fn probe_result(words: &[&str]) -> Result<(), agent_core::ProbeFailure> {
+    let mut parts = words.splitn(2, |word| *word == "prints");
+    let (reason, output) = (parts.next().unwrap(), parts.next().unwrap_or_default().join(" "));
+    ok_or_error(reason).map_err(|error| agent_core::ProbeFailure {
+        error,
+        is_late: reason == ["late"],
+        output,
+    })
+}
+
 fn ok_or_error(words: &[&str]) -> Result<(), ActionError> {
     match words {
         ["ok"] => Ok(()),

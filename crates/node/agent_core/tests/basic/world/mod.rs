@@ -324,7 +324,7 @@ impl World {
                 } else {
                     ActionError::of_node("no descriptors")
                 };
-                let result = if well { Ok(()) } else { Err(bad) };
+                let result = if well { Ok(()) } else { Err(bad.into()) };
                 self.send(Event::Probed { id, kind, result });
             }
             Action::Discard { id, .. } => {

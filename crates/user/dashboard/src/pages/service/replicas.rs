@@ -65,6 +65,7 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
             (widgets::badge(tone, word))
             @if view.is_primary() { " " (widgets::badge(Tone::Good, "primary")) }
             @if let Some(note) = note { small { (widgets::message(&note)) } }
+            @for line in containers.iter().flat_map(client::wait::last_log_lines::of_check) { small { samp { (line) } } }
             @if containers.len() > 1 {
                 @for one in containers { small { (one.name) ": " (display::container_state(&one.state)) } }
             }
