@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Observed, Phase,
+    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Observed, Phase, Probe,
     ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
 };
 
@@ -94,7 +94,13 @@ impl<'a> Hung<'a> {
         let repairs = earlier_repairs(draft, replica.slot);
         let backoff =
             repairs.first().map(|last| *last + Millis(FIRST_BACKOFF.0 << (repairs.len() - 1).min(8)));
-        let after_backoff = |since: Timestamp| (since + GRACE).max(backoff.unwrap_or_default());
+        let pause = match node.level >= FeatureLevel::SLOW_REPLICAS {
+            true => probe.interval.min(Probe::MAX_UNREADY_PAUSE),
+            false => probe.interval,
+        };
+        // Only a check that has begun after the loss of readiness shows that the replica has not recovered.
+        let grace = GRACE.max(Millis(pause.0 + probe.timeout.0 + REPORT_DELAY.0));
+        let after_backoff = |since: Timestamp| (since + grace).max(backoff.unwrap_or_default());
         let deadline = draft.service.spec.update.healthy_deadline;
         let was_restarted =
             repairs.first().is_some_and(|last| replica.created_at < *last && started < *last + deadline);

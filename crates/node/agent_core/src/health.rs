@@ -103,6 +103,9 @@ impl Replica {
         let has_timing = self.check_timing(index).is_some();
         let Some(prober) = self.prober(index, kind) else { return };
         let verdict = prober.handle_result(now, &spec, result);
+        if let (ProbeKind::Readiness, Verdict::Fails(_)) = (kind, &verdict) {
+            prober.hurry(now, &spec);
+        }
         if !self.is_supervised(index) {
             return;
         }

@@ -109,6 +109,14 @@ impl Prober {
         Prober { next_at, in_flight: false, pace, successes: 0, failures: 0, last_error: None }
     }
 
+    /// Advances the next probe of a container that has lost its readiness, so that its recovery is noticed soon. The pause
+    /// grows by a second with each further failure.
+    pub(super) fn hurry(&mut self, now: Timestamp, probe: &Probe) {
+        let further = self.failures.saturating_sub(probe.failures);
+        let pause = Millis::from_secs(u64::from(further) + 1).min(Probe::MAX_UNREADY_PAUSE);
+        self.next_at = self.next_at.min(now + pause);
+    }
+
     /// Returns whether the probe is due, and marks it as running.
     pub(super) fn begin(&mut self, now: Timestamp) -> bool {
         let due = !self.in_flight && self.next_at <= now;
@@ -230,6 +238,22 @@ mod tests {
     fn a_steady_probe_counts_every_failure() {
         let (asked, failed_at) = always_failing(Prober::steady(Timestamp(0)), &probe(1_000, 1, 3));
         assert_eq!((asked, failed_at), (vec![0, 1_000, 2_000], 2_000));
+    }
+
+    #[test]
+    fn a_container_that_has_lost_its_readiness_is_probed_after_short_pauses() {
+        let (probe, mut prober) = (probe(30_000, 1, 2), Prober::steady(Timestamp(0)));
+        let fail = |_| {
+            let now = prober.wake().unwrap();
+            prober.begin(now);
+            if prober.handle_result(now, &probe, Err(ActionError::of_replica("x").into()))
+                != Verdict::Undecided
+            {
+                prober.hurry(now, &probe);
+            }
+            now.0 / 1_000
+        };
+        assert_eq!(Vec::from_iter((0..8).map(fail)), [0, 30, 31, 33, 36, 40, 45, 50]);
     }
 
     #[test]

@@ -159,6 +159,8 @@ impl FeatureLevel {
     pub const STORED_RELEASES: FeatureLevel = FeatureLevel(24);
     /// `envFrom`, and secrets with the variables of a project.
     pub const VARIABLES: FeatureLevel = FeatureLevel(24);
+    /// Agents check unready replicas eagerly, and report those that are only slow.
+    pub const SLOW_REPLICAS: FeatureLevel = FeatureLevel(24);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -61,6 +61,11 @@ pub struct Probe {
     pub failures: u32,
 }
 
+impl Probe {
+    /// The longest pause between the readiness probes of an unready container, on nodes from feature level 24 on.
+    pub const MAX_UNREADY_PAUSE: Millis = Millis::from_secs(5);
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeAction {
     /// An HTTP GET request. The statuses 200 to 399 are a success; redirects are not followed.
