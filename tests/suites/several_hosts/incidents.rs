@@ -150,3 +150,17 @@ fn a_stop_lets_no_loop_begin_its_next_command() {
     assert_eq!(shop.ok("wharf compose stop >&2; wharf logs backup | grep -c dump"), "1\n");
     hosts.end();
 }
+
+#[test]
+fn a_replica_whose_check_only_times_out_keeps_serving_and_a_failing_one_shows_the_output() {
+    let hosts = Hosts::start(1);
+    let test = "if [ -e /bad ]; then echo no $$((2 * 21)); exit 1; fi; [ ! -e /slow ] || sleep 99";
+    let shop =
+        deploy(&hosts, &format!("healthcheck: {{test: '{test}', interval: 1s, timeout: 5s, retries: 1}}"));
+    shop.ok("wharf exec web -- busybox touch /slow");
+    shop.wait_for(&format!("wharf ps web -o json | grep -q 'no answer within' && {VISITS}"), "[200]");
+    shop.ok("wharf exec web -- busybox touch /bad");
+    shop.wait_for(VISITS, "[503]");
+    shop.wait_for("wharf describe web", "check | no 42");
+    hosts.end();
+}

@@ -527,6 +527,7 @@ impl<C: Codec> Manager<C> {
             slot: replica.slot,
             address,
             is_ready: seen.ready_since.is_some() && role != ReplicaRole::Standby,
+            is_slow: seen.is_slow(),
             role,
             has_ipv6: seen.ipv6.is_some(),
             revision: replica.revision,

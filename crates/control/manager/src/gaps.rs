@@ -6,8 +6,8 @@
 //! finds the gaps whose cause is still visible in the state.
 //!
 //! A service with `serveUnready` may need connections to become ready, like the members of a quorum that are all
-//! updated at once. So connections by name wait only until shortly after its new replica has opened a port
-//! ([`model::ListedService::admits_peers`]), and all others for half of that replica's time. Such a service has no gaps
+//! updated at once. So connections wait only until shortly after its new replica has opened a port
+//! ([`model::ListedService::admits_peers`]), and requests for half of that replica's time. Such a service has no gaps
 //! before it was ever stable.
 
 use std::collections::{BTreeMap, BTreeSet};

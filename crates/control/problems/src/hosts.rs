@@ -62,11 +62,15 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
 
 /// Whether a service that should answer is known to have no ready replica, apart from those on lost nodes.
 pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool {
+    let serves_slow = view.state.service(service).is_some_and(|it| it.spec.serve_unready);
     let may_serve = |replica: &Replica| {
         let Some(node) = replica.node.and_then(|node| view.state.node(node)) else { return false };
         match view.observed.node(node.info.id).filter(|report| report.unreachable_reason.is_some()) {
             Some(silent) => node.down_since.is_none() && now.since(silent.since) < LOST_AFTER,
-            None => view.observed.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some()),
+            None => view
+                .observed
+                .replica(replica.id)
+                .is_some_and(|seen| seen.ready_since.is_some() || serves_slow && seen.is_slow()),
         }
     };
     let is_wanted = view.state.service(service).is_some_and(|it| {

@@ -58,8 +58,12 @@ struct PendingVersion {
 impl Balancer {
     /// Returns an order if the ports or the directory changed since the last one.
     pub(super) fn update<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) -> Option<Action> {
-        let own =
-            |one: &'a Replica| OwnReplica { record: &one.record, address: one.address(), ipv6: one.ipv6() };
+        let own = |one: &'a Replica| OwnReplica {
+            record: &one.record,
+            address: one.address(),
+            ipv6: one.ipv6(),
+            is_slow: one.is_slow(),
+        };
         let replicas: Vec<_> = replicas.map(own).collect();
         // Attempts of runs are only callers.
         let serving = replicas.iter().filter(|replica| replica.record.assignment.attempt.is_none());

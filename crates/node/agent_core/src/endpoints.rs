@@ -4,8 +4,9 @@
 //! A canary or blue-green rollout divides the rest between two revisions. Within each revision, `preferLocal` then
 //! keeps only the replicas of this node, if there are any: the preference never changes the share of a revision.
 //!
-//! With `serveUnready`, running replicas take the place of ready ones while there are none, except for the proxy.
-//! Replicas with a check for the primary have no such fallbacks ([`primary`]).
+//! With `serveUnready`, running replicas take the place of ready ones while there are none. The proxy then uses only the
+//! slow ones, because a rush of visitors makes all checks time out. Replicas with a check for the primary have no
+//! such fallbacks ([`primary`]).
 
 mod primary;
 
@@ -33,6 +34,7 @@ pub(super) struct OwnReplica<'a> {
     /// `None` until the sandbox is confirmed.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) ipv6: Option<ObservedIpv6>,
+    pub(super) is_slow: bool,
 }
 
 /// A service with its replicas on all nodes.
@@ -48,6 +50,8 @@ pub struct ServiceEndpoints {
     pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The revision of each replica that gets connections although it is not ready.
     pub unready: BTreeMap<Ipv4Addr, RevisionNumber>,
+    /// Those of them that also get requests. See [`model::Observed::is_slow`].
+    pub slow: BTreeMap<Ipv4Addr, RevisionNumber>,
     /// The replicas that others reach by name over IPv6. Empty unless the service is dual-stack.
     pub with_ipv6: BTreeSet<Ipv4Addr>,
     /// The replicas of this node, if the service prefers them.
@@ -68,11 +72,6 @@ impl ServiceEndpoints {
         groups.flat_map(|group| preferring(group, |address| self.preferred.contains(address))).collect()
     }
 
-    /// Whether a replica that is not ready gets connections at published ports, which wait during a planned gap.
-    pub(super) fn publishes_unready(&self, address: &Ipv4Addr) -> bool {
-        self.unready.contains_key(address) && !self.listed.holds
-    }
-
     /// Returns the ready replicas whose revisions have a share of the traffic.
     pub fn released(&self) -> BTreeSet<Ipv4Addr> {
         self.groups(&self.revisions, |_| true).into_iter().flatten().collect()
@@ -86,12 +85,13 @@ impl ServiceEndpoints {
         Some(Share { percent, addresses: of_new.map(|(address, _)| *address).collect() })
     }
 
-    /// Returns the ready replicas for the proxy, which applies the split itself: of each revision the preferred ones,
-    /// or else all.
+    /// Returns the ready and the slow replicas for the proxy, which applies the split itself: of each revision the
+    /// preferred ones, or else all.
     pub fn proxied(&self) -> BTreeMap<Ipv4Addr, RevisionNumber> {
-        let local: BTreeSet<_> = self.preferred.iter().filter_map(|own| self.revisions.get(own)).collect();
         let mut proxied = self.revisions.clone();
-        proxied.retain(|address, revision| self.preferred.contains(address) || !local.contains(&*revision));
+        proxied.extend(&self.slow);
+        let local: BTreeSet<_> = self.preferred.iter().filter_map(|own| proxied.get(own)).copied().collect();
+        proxied.retain(|address, revision| self.preferred.contains(address) || !local.contains(revision));
         proxied
     }
 
@@ -145,6 +145,7 @@ pub(super) fn services<'a>(
                 slot: assignment.slot,
                 address,
                 is_ready: replica.record.ready_since.is_some(),
+                is_slow: replica.is_slow,
                 role: replica.record.role(),
                 has_ipv6: replica.ipv6.is_some(),
                 revision: replica.record.listed_revision,
@@ -177,6 +178,7 @@ pub(super) fn services<'a>(
     for service in services.values_mut() {
         if !service.unready.is_empty() && !service.released().is_empty() {
             service.unready.clear();
+            service.slow.clear();
         }
         service.hold_without_primary();
     }
@@ -219,8 +221,12 @@ fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a m
     let listed = &endpoints.listed;
     if serves {
         endpoints.revisions.insert(replica.address, replica.revision);
-    } else if is_unchecked && listed.serve_unready && (!listed.holds || listed.admits_peers) {
+    } else if is_unchecked
+        && listed.serve_unready
+        && (!listed.holds || listed.admits_peers || replica.is_slow)
+    {
         endpoints.unready.insert(replica.address, replica.revision);
+        endpoints.slow.extend(replica.is_slow.then_some((replica.address, replica.revision)));
     }
     if replica.has_ipv6 && endpoints.listed.dual_stack {
         endpoints.with_ipv6.insert(replica.address);

@@ -62,6 +62,11 @@ impl Replica {
         }
     }
 
+    /// See [`Observed::is_slow`].
+    pub(super) fn is_slow(&self) -> bool {
+        self.record.ready_since.is_none() && self.record.timeline.ready.is_some() && self.observed().is_slow()
+    }
+
     fn container_observed(&self, index: usize) -> ContainerObserved {
         let container = &self.record.containers[index];
         // Containers that are being stopped, init containers and those of attempts do not count as ready.

@@ -143,12 +143,14 @@ impl Prober {
         let interval = Millis(probe.interval.0.max(1));
         match result {
             Ok(()) => {
-                self.last_error = None;
-                self.pace = Pace::Steady;
+                let was_steady = matches!(std::mem::replace(&mut self.pace, Pace::Steady), Pace::Steady);
                 self.next_at = next(now, interval);
                 self.failures = 0;
                 self.successes = self.successes.saturating_add(1);
-                if self.successes >= probe.successes { Verdict::Succeeds } else { Verdict::Undecided }
+                let succeeds = self.successes >= probe.successes;
+                // A slow container keeps serving until it is ready.
+                self.last_error.take_if(|failure| succeeds || !failure.is_late || !was_steady);
+                if succeeds { Verdict::Succeeds } else { Verdict::Undecided }
             }
             // The probe did not reach the container, so it proves nothing about it.
             Err(failure) if failure.error.fault == Fault::Node => {

@@ -138,7 +138,7 @@ fn add_other_nodes<'a>(
         }
         // Only ready replicas have endpoints. For the others, the ports of their service apply.
         for &ListedReplica { ref service, address, revision, .. } in &listing.replicas {
-            let Some(service) = services.get(service).filter(|of| of.publishes_unready(&address)) else {
+            let Some(service) = services.get(service).filter(|of| of.unready.contains_key(&address)) else {
                 continue;
             };
             for port in service.listed.ports.iter().filter(|port| !port.local) {
@@ -159,7 +159,7 @@ fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &Ow
     let address = replica.address.filter(|address| {
         let is_admitted = service.is_none_or(|of| of.admits(replica.record.role(), address));
         replica.record.ready_since.is_some() && is_admitted
-            || service.is_some_and(|of| of.publishes_unready(address))
+            || service.is_some_and(|of| of.unready.contains_key(address))
     });
     let ipv6 = replica.ipv6.as_ref();
     for own in &assignment.template.ports {

@@ -84,6 +84,8 @@ pub struct ListedReplica {
     pub address: Ipv4Addr,
     /// A standby never counts as ready here.
     pub is_ready: bool,
+    /// See [`crate::Observed::is_slow`].
+    pub is_slow: bool,
     pub role: ReplicaRole,
     /// Whether the replica also has the IPv6 form of its address.
     pub has_ipv6: bool,
@@ -119,7 +121,7 @@ pub struct ListedService {
     pub split: Option<Split>,
     /// Whether a lack of ready replicas is planned and will end soon, so that requests and connections should wait.
     pub holds: bool,
-    /// Whether connections by name reach unready replicas in spite of `holds`, because these may need their peers.
+    /// Whether connections reach unready replicas in spite of `holds`, because these listen, and may need their peers.
     pub admits_peers: bool,
     /// Whether replicas with [`crate::Health::primary`] are meant to run, so that connections wait for a primary.
     pub needs_primary: bool,

@@ -86,6 +86,20 @@ impl Observed {
         is_now || was_before
     }
 
+    /// Returns whether the replica has been ready since its programs started, and is unready only because checks time out.
+    pub fn is_slow(&self) -> bool {
+        let is_slow = |container: &ContainerObserved| {
+            container.failed_check.as_ref().is_some_and(|check| check.is_slow)
+        };
+        let serves = |container: &ContainerObserved| match container.state {
+            ContainerState::Running { ready, .. } => ready || is_slow(container),
+            ContainerState::Waiting | ContainerState::BackingOff { .. } => false,
+            // An init container, or a sidecar that runs once.
+            ContainerState::Ended => true,
+        };
+        self.containers.iter().any(is_slow) && self.containers.iter().all(serves)
+    }
+
     /// Returns whether the node failed to prepare the replica, so that no container was ever started. Another node may
     /// succeed.
     pub fn failed_to_prepare(&self) -> bool {

@@ -41,7 +41,8 @@ pub struct ServiceSpec {
     pub dual_stack: bool,
     /// Whether a node with ready replicas sends connections to those only, at published ports and the virtual address.
     pub prefer_local: bool,
-    /// Whether connections go to replicas that are not ready while none is, except in planned gaps. Routes never do.
+    /// Whether connections go to replicas that are not ready while none is, except in planned gaps. Routes then use
+    /// only slow ones: [`crate::Observed::is_slow`].
     pub serve_unready: bool,
     pub routes: Vec<Route>,
     /// Further names of the service for the replicas of its namespace, in lower case.

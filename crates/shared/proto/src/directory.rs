@@ -159,6 +159,7 @@ table::conversions! {
         slot: slot,
         address as address_ipv4: ipv4,
         is_ready: same,
+        is_slow: same,
         role: value(v1::ReplicaRole),
         has_ipv6: same,
         revision: newtype(RevisionNumber),

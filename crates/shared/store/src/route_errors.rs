@@ -1,7 +1,7 @@
 //! The routes whose clients mostly get errors, from the samples of the proxies.
 //!
 //! A sample above the route's limit adds to an excess, and one below takes from it (a CUSUM). So the result depends on the
-//! number of samples, and a site with one request a minute is judged like a busy one. Healthy routes take no memory.
+//! number of samples, and a site with one request a minute is judged like a busy one.
 
 use imbl::OrdMap;
 use model::{Millis, NodeId, RouteSample, ServiceKey, Timestamp};
@@ -22,9 +22,13 @@ const RECOVERY: Millis = Millis::from_secs(90);
 /// The time without requests after which errors are forgotten.
 const LIFETIME: Millis = Millis::from_secs(600);
 
-/// By service, route, and the node of the proxy; `None` stands for all proxies together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RouteErrors(OrdMap<(ServiceKey, String, Option<NodeId>), ErrorPeriod>);
+pub struct RouteErrors {
+    /// By service, route, and the node of the proxy; `None` stands for all proxies together.
+    periods: OrdMap<(ServiceKey, String, Option<NodeId>), ErrorPeriod>,
+    /// The time of the last sample of each service in which any request has succeeded.
+    answered: OrdMap<ServiceKey, Timestamp>,
+}
 
 /// A time in which a route has had more errors than its limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,18 +71,22 @@ impl RouteErrors {
         for RouteSample { service, route, failed_percent, outliers: _, rise: _ } in report {
             let mut routes = state.service(&service).into_iter().flat_map(|it| &it.spec.routes);
             let Some(declared) = routes.find(|it| it.name() == route) else { continue };
+            if failed_percent < 100 && self.answered.insert(service.clone(), now).is_none() {
+                let present = self.answered.iter().filter(|(key, _)| state.service(key).is_some());
+                self.answered = present.map(|(key, at)| (key.clone(), *at)).collect();
+            }
             let limit = declared.max_errors.unwrap_or(DEFAULT_LIMIT);
             for key in [None, Some(node)].map(|node| (service.clone(), route.clone(), node)) {
-                let old = self.0.remove(&key).filter(|it| it.is_current(now));
+                let old = self.periods.remove(&key).filter(|it| it.is_current(now));
                 let old = old.unwrap_or(ErrorPeriod { since: now, ..ErrorPeriod::default() });
                 let new = old.with(now, failed_percent.into(), limit.into());
                 has_changed |= old.is_problem || new.is_some_and(|it| it.is_problem);
-                self.0.extend(new.map(|new| (key, new)));
+                self.periods.extend(new.map(|new| (key, new)));
             }
         }
-        let expired = self.0.iter().filter(|(_, period)| !period.is_current(now));
+        let expired = self.periods.iter().filter(|(_, period)| !period.is_current(now));
         for key in Vec::from_iter(expired.map(|(key, _)| key.clone())) {
-            self.0.remove(&key);
+            self.periods.remove(&key);
         }
         has_changed
     }
@@ -90,16 +98,21 @@ impl RouteErrors {
         now: Timestamp,
     ) -> impl Iterator<Item = (&str, Option<NodeId>, ErrorPeriod)> {
         let all = self
-            .0
+            .periods
             .range((service.clone(), String::new(), None)..)
             .take_while(move |(key, _)| key.0 == *service);
         all.filter(move |(_, it)| it.is_current(now))
             .map(|((_, route, node), it)| (route.as_str(), *node, *it))
     }
 
+    pub fn last_answer(&self, service: &ServiceKey) -> Option<Timestamp> {
+        self.answered.get(service).copied()
+    }
+
     pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
-        let all = std::mem::take(&mut self.0).into_iter();
-        self.0 = all
+        self.answered = self.answered.iter().map(|(key, at)| (key.clone(), to(*at))).collect();
+        let all = std::mem::take(&mut self.periods).into_iter();
+        self.periods = all
             .map(|(key, it)| (key, ErrorPeriod { since: to(it.since), until: to(it.until), ..it }))
             .collect();
     }

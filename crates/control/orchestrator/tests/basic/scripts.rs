@@ -121,6 +121,18 @@ impl Script {
                 }
                 self.user(Command::Scale { service, replicas, at });
             }
+            ["answered", route] => {
+                let Cluster { state, observed, now, .. } = &mut self.cluster;
+                let (service, route) = (self.service.clone(), (*route).to_owned());
+                let sample = model::RouteSample {
+                    service,
+                    route,
+                    failed_percent: 90,
+                    outliers: Vec::new(),
+                    rise: None,
+                };
+                observed.route_errors.record(state, *now, NodeId(1), vec![sample]);
+            }
             ["service", service] => self.service = key(service),
             ["undo", service, to] => {
                 let (service, to, at) = (key(service), RevisionNumber(to.parse().unwrap()), self.cluster.now);
@@ -259,6 +271,11 @@ impl Script {
                 ["standby"] => seen.is_primary = false,
                 ["listening"] => seen.listens = true,
                 ["unready"] => crate::support::unready(seen, now),
+                ["slow"] => {
+                    crate::support::unready(seen, now);
+                    seen.containers[0].failed_check =
+                        Some(model::FailedCheck { is_slow: true, ..Default::default() });
+                }
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),
                 ["failed", code] => crate::support::failed(seen, now, code.parse().unwrap()),

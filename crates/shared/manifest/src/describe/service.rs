@@ -194,8 +194,8 @@ fn settings() -> Fields<ServiceSpec> {
         )
         .field(
             "serveUnready",
-            "If no replica is ready, whether unready ones get connections by name and at published ports. Routes use \
-             ready replicas only. A change replaces no replica.",
+            "If no replica is ready, whether unready ones get connections by name and at published ports. Routes then \
+             use those that have been ready and whose checks only time out. A change replaces no replica.",
             BOOLEAN,
             lens!(serve_unready),
         )

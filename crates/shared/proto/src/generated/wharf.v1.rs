@@ -14086,6 +14086,9 @@ pub mod directory {
         pub revision: u64,
         #[prost(enumeration = "super::ReplicaRole", tag = "7")]
         pub role: i32,
+        /// Whether it has been ready, and is unready only because its checks time out.
+        #[prost(bool, tag = "8")]
+        pub is_slow: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct ListedService {
@@ -14136,7 +14139,7 @@ pub mod directory {
         /// Whether other replicas see the virtual address as the source of its connections.
         #[prost(bool, tag = "27")]
         pub calls_from_virtual_address: bool,
-        /// Whether connections by name reach unready replicas in spite of `holds`.
+        /// Whether connections reach unready replicas in spite of `holds`.
         #[prost(bool, tag = "21")]
         pub admits_peers: bool,
         /// The opposite of `Repairs.avoid`.

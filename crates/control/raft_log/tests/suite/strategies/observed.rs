@@ -363,6 +363,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
             slot,
             address,
             is_ready,
+            is_slow: is_ready != has_ipv6,
             has_ipv6,
             role: [model::ReplicaRole::Unchecked, model::ReplicaRole::Standby, model::ReplicaRole::Primary]
                 [slot.get() as usize % 3],

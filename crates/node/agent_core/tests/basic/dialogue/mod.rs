@@ -312,7 +312,7 @@ impl Dialogue {
                         if !service.demoted.is_empty() {
                             lines.push(format!("  it has demoted {:?}", service.demoted));
                         }
-                        if service.listed.split.is_some() {
+                        if service.listed.split.is_some() || !service.slow.is_empty() {
                             lines.push(format!("  its proxy has {:?}", service.proxied().keys()));
                         }
                     }
@@ -396,6 +396,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         (None, Some(text)) => (text, ReplicaRole::Standby),
         (None, None) => (text, ReplicaRole::Unchecked),
     };
+    let (text, is_slow) = text.strip_suffix("slow").map_or((text, false), |text| (text, true));
     let (text, is_ready) =
         text.strip_suffix('?').map_or((text, role != ReplicaRole::Standby), |text| (text, false));
     let (text, revision) = text.split_once('@').unwrap_or((text, "1"));
@@ -412,6 +413,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         slot: Slot::new(1).unwrap(),
         address: *backend.ip(),
         is_ready,
+        is_slow,
         role,
         has_ipv6: accepts_ipv6,
         revision: RevisionNumber(number(revision)),
