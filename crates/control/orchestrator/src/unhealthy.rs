@@ -1,8 +1,8 @@
 //! Repairs replicas that were healthy and keep failing their health check. Start at [`repair`].
 //!
 //! A replica is first restarted in place, so that it keeps its files. If it does not become ready then, it is replaced, as
-//! in Swarm, unless its files may be the only copy of data. A replacement that never becomes ready is left alone, so
-//! repairs that do not help end.
+//! in Swarm, unless its files may be the only copy of data. A repair that does not help is repeated after a growing pause,
+//! because the cause may have been an outage of another service.
 //!
 //! Only unready replicas are repaired, one at a time. The events of earlier repairs determine the backoff, so a new leader
 //! continues it.
@@ -84,7 +84,7 @@ impl<'a> Hung<'a> {
         let is_alone = draft.slot(replica.slot).iter().filter(|other| other.is_kept()).count() == 1;
         let can_restart =
             is_alone && replica.is_kept() && !replica.is_node_silent && node.level >= FeatureLevel::REPAIRS;
-        if !can_restart || !replica.was_ever_ready() {
+        if !can_restart {
             return None;
         }
         let template = &draft.state.revision(&draft.service.key, replica.revision)?.template;
@@ -96,6 +96,11 @@ impl<'a> Hung<'a> {
             is_allowed(draft.service, template, container).then_some((since, probe, checks))
         })?;
         let repairs = earlier_repairs(draft, replica.slot);
+        let is_replacement =
+            repairs.iter().any(|at| *at <= replica.created_at && replica.created_at < *at + GRACE);
+        if !replica.was_ever_ready() && !is_replacement {
+            return None;
+        }
         let backoff =
             repairs.first().map(|last| *last + Millis(FIRST_BACKOFF.0 << (repairs.len() - 1).min(8)));
         let pause = match node.level >= FeatureLevel::SLOW_REPLICAS {
@@ -110,14 +115,17 @@ impl<'a> Hung<'a> {
             repairs.first().is_some_and(|last| replica.created_at < *last && started < *last + deadline);
         let unhealthy_since =
             draft.observations.lost_readiness_at(replica.id).filter(|at| *at > started + REPORT_DELAY);
+        let restart_failed = match template.mounts().any(Mount::keeps_writes) {
+            // A program with data may be recovering it.
+            true => started + deadline,
+            false => started + checks.max(GRACE) + first_start(seen),
+        };
         let (remedy, due) = match unhealthy_since {
             Some(since) => (Remedy::Restart, after_backoff(since)),
-            None if was_restarted && !may_replace(draft.service, template) => return None,
-            // A program with data may be recovering it.
-            None if was_restarted && template.mounts().any(Mount::keeps_writes) => {
-                (Remedy::Replace, started + deadline)
+            None if was_restarted && may_replace(draft.service, template) && replica.was_ever_ready() => {
+                (Remedy::Replace, restart_failed)
             }
-            None if was_restarted => (Remedy::Replace, started + checks.max(GRACE) + first_start(seen)),
+            None if was_restarted => (Remedy::Restart, restart_failed.max(backoff.unwrap_or_default())),
             // This leader has not seen the process ready, so it may still be starting.
             None => (Remedy::Restart, after_backoff(started + deadline)),
         };
