@@ -164,3 +164,19 @@ fn a_replica_whose_check_only_times_out_keeps_serving_and_a_failing_one_shows_th
     shop.wait_for("wharf describe web", "check | no 42");
     hosts.end();
 }
+
+#[test]
+fn a_database_stays_reachable_while_only_its_agent_is_silent() {
+    let hosts = Hosts::start(2);
+    let shop = deploy(
+        &hosts,
+        "environment: {DB: 'http://db/etc/hostname'}
+    deploy: {placement: {constraints: [node.hostname==host-1]}}
+  db: {<<: *idle, command: busybox httpd -f -h /, deploy: {placement: {constraints: [node.hostname==host-2]}}}",
+    );
+    hosts.host(2).stop("agent");
+    shop.wait_for("wharf status | grep down", "its host answers other nodes");
+    shop.wait_for(VISITS, "[200]");
+    hosts.host(2).start("agent");
+    hosts.end();
+}

@@ -3,7 +3,7 @@
 //! The leader builds it from committed state (services, nodes, subnets, desired replicas) and from the reports of agents
 //! (ready replicas). It is not stored. A new leader lists the endpoints of a node as unknown until the node has reported, and
 //! agents keep the ones that they know. A silent node keeps its endpoints until it is down, because other nodes may
-//! still reach it.
+//! still reach it. After that, it keeps those without a substitute while its host answers.
 //!
 //! Each change of an entry gets its own version, and a session receives the changes since the version that was sent to
 //! it last. An agent without a subnet receives only the entry of its own node, and then connects again.
@@ -261,8 +261,11 @@ impl<C: Codec> Manager<C> {
         let mut proxies = routes::listed_proxies(&self.state);
         proxies.impaired = impaired_nodes(&self.state, &self.observed, &self.directory.listings, &proxies);
         self.directory.put_proxies(proxies);
+        // Their endpoints depend on the replicas and the tests of the others.
+        self.directory
+            .mark_dirty(self.state.nodes().filter(|it| it.down_since.is_some()).map(|it| it.info.id));
         while let Some(node) = self.directory.dirty.pop_first() {
-            let listing = self.state.node(node).cloned().map(|known| Arc::new(self.listing(&known)));
+            let listing = self.state.node(node).cloned().map(|known| Arc::new(self.listing(now, &known)));
             if self.directory.put(node, listing) {
                 self.directory.mark_dirty(self.state.nodes().map(|node| node.info.id));
             }
@@ -382,7 +385,7 @@ impl<C: Codec> Manager<C> {
 
     pub(crate) fn listed_unless_down(&self, replica: &Replica) -> Option<ListedReplica> {
         let node = self.state.node(replica.node?).filter(|node| node.down_since.is_none())?;
-        self.listed_replica(node, replica)
+        self.listed_replica(node, replica).filter(|_| replica.desired == Desired::Running)
     }
 
     /// Returns the rules about callers of a service, with the ports of all revisions that run.
@@ -433,15 +436,17 @@ impl<C: Codec> Manager<C> {
         Some(all)
     }
 
-    fn listing(&mut self, node: &Node) -> DirectoryEntry {
+    fn listing(&mut self, now: Timestamp, node: &Node) -> DirectoryEntry {
         let encryption = self.encryption(node);
         let subnet = node.subnet.filter(|_| self.state.subnet_conflict(node).is_none());
-        // The replicas of a node that is down are lost.
         let is_known = node.down_since.is_some() || self.has_reported(node.info.id);
         let listed: Vec<(&Arc<Replica>, ListedReplica)> = self
             .state
             .replicas_on(node.info.id)
-            .filter(|_| node.down_since.is_none() && is_known)
+            .filter(|replica| match node.down_since {
+                None => is_known && replica.desired == Desired::Running,
+                Some(_) => self.observed.outlasts_its_agent(&self.state, replica, now),
+            })
             .filter_map(|replica| Some((replica, self.listed_replica(node, replica)?)))
             .collect();
         let ready = listed.iter().filter(|(_, listed)| listed.is_ready);
@@ -483,7 +488,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the replicas that have an address and are not listed as replicas: those that do not run yet, those that
-    /// stop, and all of a node that is down, because they may still run.
+    /// stop, and the others of a node that is down, because they may still run.
     fn listed_callers(
         &self,
         node: &Node,
@@ -511,11 +516,10 @@ impl<C: Codec> Manager<C> {
         report.is_some_and(|report| report.unreachable_reason != Some(UnreachableReason::NotConnectedYet))
     }
 
-    /// Returns the entry of a replica that has an address. A replica that is to stop has no entry, even before its node is
-    /// told to stop it. Nor has an attempt of a run, or a replica that an instruction stops or is about to restart.
+    /// Returns the entry of a replica that has an address. An attempt of a run has none, nor has a replica that an
+    /// instruction stops or is about to restart.
     fn listed_replica(&self, node: &Node, replica: &Replica) -> Option<ListedReplica> {
-        let is_listed = replica.desired == Desired::Running && replica.run.is_none();
-        let seen = self.observed.replica(replica.id).filter(|_| is_listed)?;
+        let seen = self.observed.replica(replica.id).filter(|_| replica.run.is_none())?;
         let instruction = self.state.service(&replica.service)?.instruction;
         if seen.instruction.stops() || instruction != seen.instruction && instruction.ends(replica.slot) {
             return None;

@@ -8,6 +8,7 @@ use model::{
     Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, listing::first_few,
     schedule::utc, waiting::roughly,
 };
+use store::Observations;
 
 use super::{critical_if, disk_contents};
 
@@ -48,7 +49,10 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
         let cause =
             node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
         let mut reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
-        if is_down {
+        if now.since(report.since) >= Observations::HOST_TEST && view.observed.host_answers(node, now) {
+            reason += "; its host answers other nodes, so its replicas may still run. Check its agent with `systemctl \
+                       status wharf-agent`, and its connection to the servers";
+        } else if is_down {
             let has_data = view.state.volumes().iter().any(|volume| volume.current.node == node.info.id);
             let verb =
                 if has_data || view.state.backups().are_on() { "backup recover-host" } else { "host rm" };
@@ -66,6 +70,7 @@ pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool 
     let may_serve = |replica: &Replica| {
         let Some(node) = replica.node.and_then(|node| view.state.node(node)) else { return false };
         match view.observed.node(node.info.id).filter(|report| report.unreachable_reason.is_some()) {
+            Some(_) if view.observed.outlasts_its_agent(&view.state, replica, now) => true,
             Some(silent) => node.down_since.is_none() && now.since(silent.since) < LOST_AFTER,
             None => view
                 .observed

@@ -43,6 +43,7 @@ mod rises;
 mod route_errors;
 mod routing;
 mod runs;
+mod silent_agents;
 mod snapshot;
 pub mod state;
 mod substitutes;
