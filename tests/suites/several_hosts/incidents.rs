@@ -180,3 +180,16 @@ fn a_database_stays_reachable_while_only_its_agent_is_silent() {
     hosts.host(2).start("agent");
     hosts.end();
 }
+
+#[test]
+fn requests_wait_for_the_restart_of_a_single_replica() {
+    let hosts = Hosts::start(1);
+    let shop = deploy(&hosts, "");
+    let visit = "curl -s -o /dev/null -w '%{http_code}\\n' -H 'Host: shop.test' 127.0.0.1/cgi-bin/page";
+    let restart = "(wharf compose restart >&2 || echo failed; touch done) &";
+    assert_eq!(
+        shop.ok(&format!("{{ {restart} until [ -e done ]; do {visit}; done; {visit}; }} | sort -u")),
+        "200\n"
+    );
+    hosts.end();
+}

@@ -1,5 +1,5 @@
-//! Planned gaps: the times in which a service has no ready replica because of a stop-first update, a drain or the move
-//! of a volume. Proxies and load balancers let their clients wait then ([`model::ListedService::holds`]).
+//! Planned gaps: the times in which a service has no ready replica because of a stop-first update, a restart, a drain or
+//! the move of a volume. Proxies and load balancers let their clients wait then ([`model::ListedService::holds`]).
 //!
 //! A gap begins in the same directory update that removes the last ready replica. It ends when another one is ready,
 //! when the rollout is paused, or after the time that a replica has to become ready. This is not stored: a new leader
@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Desired, Millis, Mode, Replica, RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Timestamp,
+    Desired, Millis, Mode, Observed, Operation, Replica, RevisionStatus, RolloutPhase, Service, ServiceKey,
+    StopReason, Timestamp,
 };
 use store::{Observations, State};
 
@@ -139,9 +140,16 @@ fn has_planned_cause(state: &State, observed: &Observations, service: &Service) 
         replica.revision == service.revision
             && observed.replica(replica.id).is_some_and(|seen| seen.timeline.ready.is_some())
     };
+    let is_restarted = |replica: &Replica| {
+        let (last, seen) = (service.instruction, observed.replica(replica.id));
+        let awaits = |seen: &Observed| seen.instruction != last && seen.ready_since.is_some();
+        last.operation == Operation::Restart
+            && last.ends(replica.slot)
+            && seen.is_some_and(|seen| awaits(seen))
+    };
     let is_update = !service.rollout.phase.is_over() && service.rollout.from.is_some();
     is_update && !replicas().any(|replica| was_ready(replica))
-        || replicas().any(|replica| is_stopped_by_plan(replica))
+        || replicas().any(|replica| is_stopped_by_plan(replica) || is_restarted(replica))
 }
 
 fn is_stopped_by_plan(replica: &Replica) -> bool {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     ContainerState, Desired, ExitCause, Instruction, Millis, NodeReadiness, Observed, Operation, Phase,
-    RunNumber, RunResult,
+    RunNumber, RunResult, Slot,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, rollouts};
@@ -18,6 +18,8 @@ pub enum Goal {
     CarriedOut(Instruction),
     /// Each slot has a ready replica.
     Ready,
+    /// This slot has one.
+    ReadyIn(Slot),
     /// Like `Ready`, with only the patience of the health check, and none for exits.
     ReadyUnlessUnhealthy,
     RunStarted(RunNumber),
@@ -29,14 +31,12 @@ pub enum Goal {
 
 pub fn evaluate(goal: Goal, found: Option<&ServiceView>, nodes: &[NodeView]) -> Verdict {
     let Some(found) = found else { return Verdict::Ended(Outcome::Superseded, "was deleted".to_owned()) };
-    let runs = &found.service.runs;
+    let (runs, update) = (&found.service.runs, &found.service.spec.update);
     let (run, is_start_enough) = match goal {
         Goal::CarriedOut(given) => return carried_out(given, found, nodes),
-        Goal::Ready => {
-            let update = &found.service.spec.update;
-            return ready(found, update.healthy_deadline, update.fail_fast);
-        }
-        Goal::ReadyUnlessUnhealthy => return ready(found, unhealthy_after(found), true),
+        Goal::Ready => return ready(found, None, update.healthy_deadline, update.fail_fast),
+        Goal::ReadyIn(slot) => return ready(found, Some(slot), update.healthy_deadline, update.fail_fast),
+        Goal::ReadyUnlessUnhealthy => return ready(found, None, unhealthy_after(found), true),
         Goal::Idle if runs.own().all(|run| run.end.is_some()) => return done("stopped"),
         Goal::Idle => return Verdict::Open(step("stopping", None), None),
         Goal::RunStarted(number) => (runs.get(number), true),
@@ -117,18 +117,21 @@ fn unhealthy_after(found: &ServiceView) -> Millis {
         .unwrap_or(spec.update.healthy_deadline)
 }
 
-fn ready(found: &ServiceView, limit: Millis, fails_at_exit: bool) -> Verdict {
+fn ready(found: &ServiceView, only: Option<Slot>, limit: Millis, fails_at_exit: bool) -> Verdict {
     let backs_off = |seen: &Observed| {
         seen.containers.iter().any(|container| matches!(container.state, ContainerState::BackingOff { .. }))
     };
     let has_ended =
         |seen: &Observed| seen.has_ended() || seen.is_stopped() || fails_at_exit && backs_off(seen);
-    let mut kept = found.replicas.iter().filter(|view| view.replica.fills_slot());
-    if let Some(ended) = kept.find(|view| view.observed.as_ref().is_some_and(has_ended)) {
+    let mut kept = found
+        .replicas
+        .iter()
+        .filter(|view| view.replica.fills_slot() && only.is_none_or(|slot| slot == view.replica.slot));
+    if let Some(ended) = kept.clone().find(|view| view.observed.as_ref().is_some_and(has_ended)) {
         let cause = ended.exit().map(|exit| format!(" ({})", exit.cause)).unwrap_or_default();
         return Verdict::Ended(Outcome::FailedAndPaused, format!("has ended{cause}"));
     }
-    if found.ready >= found.wanted {
+    if found.ready >= found.wanted || only.is_some() && kept.any(ReplicaView::is_ready) {
         return done("is ready");
     }
     let step = rollouts::current_step(found);

@@ -19,7 +19,7 @@ use client::{
     },
 };
 use deploy_planner::order::{Graph, Keys};
-use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey, Slot};
+use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey};
 use proto::v1;
 
 use crate::{
@@ -232,16 +232,24 @@ impl<'a> Containers<'a> {
             .collect()
     }
 
-    /// Restarts each slot once its predecessor is ready again.
+    /// Restarts each slot once its predecessor is ready again. Those that do not serve are first, and delay no other.
     async fn restart_in_turn(&mut self, key: ServiceKey, instruction: Instruction) -> Result<(), Setback> {
-        let slots: BTreeSet<Slot> = kept(&self.all[&key]).map(|view| view.replica.slot).collect();
-        for &slot in &slots {
-            self.instruct(vec![key.clone()], Instruction { slot: Some(slot), ..instruction }).await?;
-            if Some(&slot) != slots.last() {
-                self.await_health([key.clone()].into()).await?;
+        let turns =
+            BTreeSet::from_iter(kept(&self.all[&key]).map(|view| (view.is_ready(), view.replica.slot)));
+        let mut missed = Vec::new();
+        for turn @ &(serves, slot) in &turns {
+            let result =
+                self.instruct(vec![key.clone()], Instruction { slot: Some(slot), ..instruction }).await;
+            if !serves {
+                missed.extend(Setback::reported(result)?);
+                continue;
+            }
+            result?;
+            if Some(turn) != turns.last() {
+                self.wait(vec![(Goal::ReadyIn(slot), key.clone())]).await?;
             }
         }
-        Ok(())
+        Setback::worst(missed)
     }
 
     pub(super) async fn kill(&mut self, chosen: &Keys, signal: u8) -> Result<(), Setback> {
@@ -407,7 +415,7 @@ fn has_finished(found: &ServiceView) -> bool {
 /// Whether other replicas can serve while one restarts.
 fn can_take_turns(found: &ServiceView) -> bool {
     found.wanted > 1
-        && found.ready >= found.wanted
+        && found.ready > 0
         && !found.service.instruction.halts()
         && found.service.spent_slots().is_empty()
 }
