@@ -177,7 +177,11 @@ impl Workload<'_> {
             }
             Phase::Running if self.is_overdue(seen) => {
                 let since = seen.timeline.started.filter(|_| seen.timeline.ready.is_none());
-                out(ProblemKind::NotReady, format!("is not ready{}", detail()), since)
+                let is_spared =
+                    self.service.spec.repairs.restart == model::RestartUnhealthy::Never && since.is_none();
+                let advice =
+                    if is_spared { "; wharf restarts it only with `repairs: {restart: always}`" } else { "" };
+                out(ProblemKind::NotReady, format!("is not ready{}{advice}", detail()), since)
             }
             _ => None,
         };

@@ -129,6 +129,7 @@ impl Plan {
         let mut warnings = moved_routes::warnings(&results);
         for service in &self.services {
             warnings.extend(service.result.value_warnings.iter().cloned().chain(service.unfit_warnings()));
+            warnings.extend(service.repair_warning());
         }
         for (set, result) in
             self.value_sets.iter().filter(|(set, _)| set.key.kind == model::ValueSetKind::Secret)

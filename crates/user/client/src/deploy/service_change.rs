@@ -4,9 +4,9 @@
 
 use manifest::{Change, Declared};
 use model::{
-    AllowRule, AwaitedRun, Mount, ReplicaTemplate, Revision, RevisionNumber, ScriptState, Service,
-    ServiceDeclaration, ServiceKey, ServiceSpec, ValueRef, ValueSetDeclaration, rollout::without_secrets,
-    volume_names::is_anonymous,
+    AllowRule, AwaitedRun, Mount, ReplicaTemplate, RestartUnhealthy, Revision, RevisionNumber, ScriptState,
+    Service, ServiceDeclaration, ServiceKey, ServiceSpec, ValueRef, ValueSetDeclaration,
+    rollout::without_secrets, volume_names::is_anonymous,
 };
 use proto::{
     allow_from_from_wire,
@@ -165,6 +165,18 @@ impl ServiceChange {
         self.unfit
             .iter()
             .map(move |it| format!("{} of {name} will not fit: {}", count(it.count, what), it.reason))
+    }
+
+    /// Returns a warning if wharf ceases to restart the replicas that fail their health check.
+    pub(super) fn repair_warning(&self) -> Option<String> {
+        let (old, new) = (&self.previous.as_ref()?.spec, &self.declared.as_ref()?.spec);
+        let was_restarted = old.repairs.restart == RestartUnhealthy::Auto
+            && !old.check_timing.is_empty()
+            && old.template.containers().any(|container| container.health.readiness.is_some())
+            && !old.template.mounts().any(Mount::keeps_writes);
+        (was_restarted && new.repairs.restart == RestartUnhealthy::Never).then(|| {
+            format!("{} is no longer restarted when it is unhealthy; `repairs: {{restart: always}}` asks for that", self.name())
+        })
     }
 
     /// Names the anonymous volumes that the service begins to use, and a script that Compose would run again.

@@ -27,7 +27,7 @@ const REPLACEMENTS: [(&[&str], &str); 6] = [
     (&["ofelia", "cron"], "a service with `x-wharf: { schedule: \"0 3 * * *\" }` is a scheduled job"),
     (
         &["autoheal"],
-        "wharf restarts unhealthy containers; those with data need `x-wharf: {repairs: {restart: always}}`",
+        "wharf restarts unhealthy containers; workers and those with data need `x-wharf: {repairs: {restart: always}}`",
     ),
 ];
 

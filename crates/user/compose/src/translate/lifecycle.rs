@@ -152,6 +152,23 @@ pub(super) fn treat_as_script<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>)
     }
 }
 
+/// Keeps wharf from restarting an unhealthy worker, whose check may fail during a long job. Docker leaves it alone too,
+/// unless Swarm or autoheal watches it.
+pub(super) fn spare_worker<'a>(context: &Context<'_>, workload: &Workload<'a>, spec: &mut Draft<'a>) {
+    let has_autoheal = |member: Field<'_>| {
+        member
+            .map("labels")
+            .any(|it| it.key == "autoheal" && it.text().is_some_and(|text| text.eq_ignore_ascii_case("true")))
+    };
+    let is_watched = context.is_stack || workload.members().any(has_autoheal);
+    let receives =
+        has_callers(workload, spec) || workload.members().any(|member| is_dependency(context, member));
+    let is_restarted = ["always", "on-failure"].iter().any(|policy| spec.get("restart.policy") == policy);
+    if is_restarted && !is_watched && !receives && spec.get("repairs.restart").is_null() {
+        spec.set("repairs.restart", "never", workload.owner);
+    }
+}
+
 /// Whether the file names ports or routes of a workload.
 fn has_callers(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
     ["ports", "routes"]

@@ -116,6 +116,7 @@ impl<'a> Assembler<'a> {
         routes::apply_settings(workload, &mut spec);
         other_proxies::report(self.unpruned, workload, &spec);
         routes::complete(workload, &mut spec);
+        lifecycle::spare_worker(context, workload, &mut spec);
         lifecycle::keep_stated_order(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);
         if !context.is_stack && !workload.needs_several_nodes() && !workload.has_members() {

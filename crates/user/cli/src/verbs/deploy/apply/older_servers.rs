@@ -87,6 +87,9 @@ pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
         spec.update.watch = model::Millis::ZERO;
         spec.depends_on_optional.clear();
         spec.check_timing.clear();
+        if spec.repairs.restart == model::RestartUnhealthy::Never {
+            spec.repairs.restart = Default::default();
+        }
         spec.container_files = ContainerFiles::Discard;
         spec.create_immediately(|_| true);
         spec.template = spec.template.to_inner().with_checkouts_of(None).into();
