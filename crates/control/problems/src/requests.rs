@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use manager::View;
 use model::{
     EventKind, FailingRoute, Millis, Mode, Node, Problem, ProblemKind, ProblemLogs, Protocol, Rise, RiseOf,
-    RolloutPhase, Route, Service, Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
+    RolloutPhase, Route, Service, ServiceKey, Severity, Subject, Timestamp, listing::first_few,
+    waiting::roughly,
 };
 use store::ReportedRise;
 
@@ -159,9 +160,13 @@ fn stopped(service: &Service, route: &Route) -> Option<Problem> {
 }
 
 fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
-    let periods = view.observed.route_errors.of(&service.key, now);
+    let (periods, recovered) =
+        (view.observed.route_errors.of(&service.key, now), recovered_at(view, service));
     let periods = Vec::from_iter(periods.filter(|(name, _, it)| {
-        it.is_problem && *name == route.name() && !is_superseded(service, it.until, now)
+        it.is_problem
+            && *name == route.name()
+            && !is_superseded(service, it.until, now)
+            && it.until > recovered
     }));
     let (_, node, period) = periods.first()?;
     let nodes = periods.iter().filter_map(|(_, node, _)| Some(view.state.node_name((*node)?)));
@@ -179,7 +184,7 @@ fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opt
 /// of errors, and at 100% switches both off.
 fn unusual(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
     let counts = |known: &ReportedRise| match known.rise.of {
-        _ if is_superseded(service, known.until, now) => false,
+        _ if is_superseded(service, known.until, now) || known.until <= recovered_at(view, service) => false,
         RiseOf::Errors => route.max_errors.is_none(),
         RiseOf::SlowResponses => route.max_errors != Some(100),
     };
@@ -211,6 +216,20 @@ fn is_superseded(service: &Service, last_request: Timestamp, now: Timestamp) -> 
         }
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => false,
     }
+}
+
+/// Returns the time up to which errors may be those of an outage that is over: the service and its dependencies have had
+/// ready replicas since then. The cause has absorbed those errors, and they must not begin another problem when it ends.
+fn recovered_at(view: &View, service: &Service) -> Timestamp {
+    let ready_since = |key: ServiceKey| {
+        view.state
+            .replicas_of(&key)
+            .filter_map(|replica| view.observed.replica(replica.id)?.ready_since)
+            .min()
+    };
+    let of_dependencies = service.dependencies().filter_map(ready_since);
+    ready_since(service.key.clone())
+        .map_or(Timestamp::default(), |own| of_dependencies.fold(own, Ord::max) + REPORT_DELAY)
 }
 
 /// Continues a reason with the last deploy or failure in the namespace before a time.
