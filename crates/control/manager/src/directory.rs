@@ -18,7 +18,7 @@ use std::{
 use model::{
     AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
     ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node, NodeEncryption,
-    NodeId, Port, Replica, ReplicaId, ReplicaRole, Service, ServiceKey, ServiceSpec, Timestamp,
+    NodeId, Port, Replica, ReplicaId, ReplicaRole, RolloutPhase, Service, ServiceKey, ServiceSpec, Timestamp,
     UnreachableReason,
 };
 
@@ -368,6 +368,13 @@ impl<C: Codec> Manager<C> {
             is_restricted: self.state.first_revision_of_ci(&service.key).is_some(),
             routes: routes::listed(&self.state, service),
             maintenance: service.maintenance.clone(),
+            revision: match service.rollout.phase {
+                RolloutPhase::Paused { .. } => Default::default(),
+                RolloutPhase::Progressing
+                | RolloutPhase::RollingBack { .. }
+                | RolloutPhase::Completed { .. }
+                | RolloutPhase::RolledBack { .. } => service.revision,
+            },
             split: service.split(),
             aliases: service.spec.aliases.clone(),
             networks: self.state.networks_of(service).cloned().collect(),

@@ -11,7 +11,7 @@ use hyper::{
     header::{CONNECTION, HeaderValue, SET_COOKIE, UPGRADE},
     http::{request::Parts, response},
 };
-use model::BackendProtocol;
+use model::{BackendProtocol, RevisionNumber};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -20,6 +20,7 @@ use crate::{
     backend::Lease,
     compress::Encoder,
     core::{
+        assets,
         choice::{LOT_COOKIE, Lot, Score, choose, drawn, sticky_cookie, sticky_tokens},
         encoding::{Coding, add_vary, is_compressible},
         forwarding::{Origin, clean_response},
@@ -42,6 +43,9 @@ const SHORT_CONNECT: Duration = Duration::from_millis(500);
 /// The limit for the last replica. It covers three repetitions of the first packet.
 const LONG_CONNECT: Duration = Duration::from_secs(8);
 
+/// The running requests by which other replicas must be busier, so that a page goes to one that is about to leave.
+const LEAVING_LOAD: u32 = 4;
+
 /// A request in the form in which a replica gets it.
 pub(crate) struct Outgoing {
     pub head: Parts,
@@ -51,6 +55,8 @@ pub(crate) struct Outgoing {
     /// The protocol to which the client wants to switch.
     pub upgrade: Option<HeaderValue>,
     pub lot: Lot,
+    /// The revision that has answered that it lacks this asset.
+    pub lacking: Option<RevisionNumber>,
 }
 
 pub(crate) async fn forward(
@@ -60,13 +66,16 @@ pub(crate) async fn forward(
     let worker = exchange.client.worker.clone();
     let (mut attempts, mut tried, mut now) =
         (Attempts::new(&request.head.method), Vec::new(), exchange.started);
+    let mut has_searched = false;
     loop {
         if let Some(text) = request.entry.listed.maintenance.as_ref().filter(|_| !request.entry.is_preview) {
             exchange.set_target(None);
             return Err(Refusal::Maintenance(text.clone()));
         }
         let Some(target) = request.choose(&tried, now).cloned() else {
-            if !request.entry.listed.holds {
+            if request.lacking.take().is_some() {
+                continue;
+            } else if !request.entry.listed.holds {
                 return Err(if tried.is_empty() { Refusal::NoReplica } else { Refusal::BadGateway });
             }
             exchange.set_target(None);
@@ -79,7 +88,19 @@ pub(crate) async fn forward(
             exchange.attempt = Some((request.upload.clone(), now));
             let mut lease = Lease::new(worker.clone(), target.clone(), claim);
             let reuse = attempts.reuse(request.upload.will_be_kept());
-            let failure = match request.attempt(&mut lease, reuse, tried.len(), now).await {
+            let result = request.attempt(&mut lease, reuse, tried.len(), now).await;
+            let is_broken = result.as_ref().map_or(true, |(head, _)| head.status.is_server_error());
+            // The revision that lacks an asset has a better answer than a broken one.
+            if is_broken && request.lacking.take().is_some() {
+                tried.push(target.replica.id);
+                now = Instant::now();
+                continue;
+            }
+            let failure = match result {
+                Ok((head, at)) if !has_searched && request.may_be_elsewhere(&head, target.revision) => {
+                    (has_searched, request.lacking, now) = (true, Some(target.revision), at);
+                    continue;
+                }
                 Ok((head, at)) => return relay(exchange, request, lease, head, at),
                 Err(failure) => failure,
             };
@@ -103,11 +124,13 @@ impl Outgoing {
     pub fn choose(&self, tried: &[u64], now: Instant) -> Option<&Arc<Target>> {
         let score = |target: &Arc<Target>| {
             let is_usable = !tried.contains(&target.replica.id)
+                && self.lacking != Some(target.revision)
                 && self.entry.opens(self.origin.client, Some(target.address.port()));
             let is_paused = target.replica.results.pause.lasts(now) && !self.entry.listed.keeps_outliers;
+            let loses_assets = target.is_leaving && assets::is_page(&self.head);
             is_usable.then(|| Score {
                 is_avoided: is_paused || target.replica.avoided.lasts(now),
-                load: target.replica.load(),
+                load: target.replica.load() + if loses_assets { LEAVING_LOAD } else { 0 },
             })
         };
         let works = |target: &&Arc<Target>| score(target).is_some_and(|score| !score.is_avoided);
@@ -117,6 +140,13 @@ impl Outgoing {
         sticky
             .filter(works)
             .or_else(|| choose(groups, fastrand::u32(..1 << 24) * 100 + self.lot.position, score))
+    }
+
+    /// Whether one revision lacks an asset that another serving one may have.
+    fn may_be_elsewhere(&self, response: &response::Parts, asked: RevisionNumber) -> bool {
+        assets::is_missing(&self.head, response)
+            && self.upload.length() == Some(0)
+            && self.entry.targets().any(|target| target.revision != asked)
     }
 
     fn sticky_tokens(&self) -> impl Iterator<Item = u32> {
@@ -200,7 +230,8 @@ fn relay(
     let chosen = is_switch.then(|| head.headers.remove(UPGRADE)).flatten();
     clean_response(&mut head.headers);
     request.entry.apply_headers(&mut head.headers);
-    let token = exchange.target.as_ref().and_then(|it| it.token);
+    // An asset of another revision must not move the client there.
+    let token = exchange.target.as_ref().and_then(|it| it.token).filter(|_| request.lacking.is_none());
     let sticky =
         route.sticky_cookie.as_ref().zip(token.filter(|new| request.sticky_tokens().all(|it| it != *new)));
     let sticky = sticky.map(|(name, token)| sticky_cookie(name, token, &route.path));

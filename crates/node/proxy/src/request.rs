@@ -191,7 +191,7 @@ fn decide(
         .iter()
         .find(|(name, value)| name == HOST && !value.is_empty())
         .map_or(authority, |(_, host)| host.clone());
-    let mut outgoing = Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot };
+    let mut outgoing = Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot, lacking: None };
     address(&mut outgoing, authority, target)?;
     Ok(Decision::Forward(outgoing, question))
 }

@@ -80,6 +80,8 @@ pub(crate) struct Target {
     pub replica: Arc<Replica>,
     pub address: SocketAddrV4,
     pub revision: RevisionNumber,
+    /// Whether a rolling update replaces its revision, and the next one has at least as many replicas.
+    pub is_leaving: bool,
     /// The value of the sticky cookie, if the route has one.
     pub token: Option<u32>,
     pub traffic: Arc<Traffic>,

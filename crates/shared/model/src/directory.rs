@@ -117,6 +117,8 @@ pub struct ListedService {
     pub routes: Vec<ListedRoute>,
     /// See [`crate::Service::maintenance`].
     pub maintenance: Option<String>,
+    /// The revision that all replicas are to have. 0 while a rollout is paused, and from leaders below feature level 24.
+    pub revision: RevisionNumber,
     /// Set while a rollout divides the traffic between two revisions.
     pub split: Option<Split>,
     /// Whether a lack of ready replicas is planned and will end soon, so that requests and connections should wait.

@@ -222,7 +222,7 @@ impl Slot {
 }
 
 /// The number of a revision: revisions of a service are numbered from 1, in the order in which they were first applied.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevisionNumber(pub u64);
 
 /// The version of a service's spec, incremented by each change that a user makes.

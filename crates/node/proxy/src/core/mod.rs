@@ -1,6 +1,7 @@
 //! The decisions of the proxy, as pure functions. Callers pass times and random numbers.
 
 pub(crate) mod access;
+pub(crate) mod assets;
 pub(crate) mod choice;
 pub(crate) mod encoding;
 pub(crate) mod forwarding;

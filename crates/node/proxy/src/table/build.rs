@@ -187,12 +187,16 @@ impl<'a> Builder<'a> {
         service: &ProxiedService,
         listed: &ListedRoute,
     ) -> Vec<(u8, Vec<Arc<Target>>)> {
+        let wanted = service.listed.revision;
+        let updated = service.backends.values().filter(|revision| **revision == wanted).count();
+        let is_half_done = service.listed.split.is_none() && 2 * updated >= service.backends.len();
         let targets = service.backends.iter().filter_map(|(&address, &revision)| {
             let token = |_| sticky_token(key, service.listed.virtual_address, revision, address);
             let target = Target {
                 address: SocketAddrV4::new(address, *listed.ports.get(&revision)?),
                 replica: self.replicas.get((address, key.clone(), revision)),
                 revision,
+                is_leaving: is_half_done && revision != wanted,
                 token: listed.route.sticky_cookie.as_ref().map(token),
                 traffic: self.counters.traffic_of(key, &listed.route, revision),
                 verdicts: (!listed.is_preview).then(|| self.counters.verdicts_on(key, revision)),

@@ -11,6 +11,7 @@ use crate::{
 };
 
 const LAST_RESPONSE: &str = "HTTP/1.1 204 X\nConnection: close\n\n";
+const NOT_FOUND: &str = "HTTP/1.1 404 X\nConnection: close\nContent-Length: 0\n\n";
 const UNKNOWN_HOST: &str = "GET / HTTP/1.1\nHost: no.test\n\n";
 
 #[test]
@@ -127,4 +128,48 @@ fn retiring_closes_the_remaining_connections_at_its_limit() {
     setup.proxy.retire(std::time::Duration::from_millis(50));
     assert_eq!(client.rest(), "");
     assert!(!setup.proxy.status().is_listening);
+}
+
+#[test]
+fn an_asset_that_one_revision_lacks_comes_from_the_other_unless_that_is_hidden() {
+    let mut setup = Setup::new();
+    setup.change(|route| route.sticky_cookie = Some("id".to_owned()));
+    setup.set_ready(&[1, 2]);
+    let mut client = setup.client();
+    for second_answer in [LAST_RESPONSE, NOT_FOUND] {
+        client.ask("GET /app.3f2a.js", "");
+        let (first, mut lacking) = setup.accept_any();
+        lacking.head();
+        lacking.send(NOT_FOUND);
+        let mut other = setup.accept(3 - first);
+        other.head();
+        other.send(second_answer);
+        let (head, _) = client.message();
+        assert!(second_answer.contains(&head.status().to_string()));
+        assert_eq!(head.get("set-cookie"), None);
+    }
+
+    setup.service.split = Some(Split { new: RevisionNumber(2), old: RevisionNumber(1), percent: 0 });
+    setup.apply();
+    client.ask("GET /app.3f2a.js", "");
+    let mut released = setup.accept(1);
+    released.head();
+    released.send(NOT_FOUND);
+    assert_eq!(client.status(), 404);
+}
+
+#[test]
+fn pages_avoid_the_revision_that_is_about_to_leave() {
+    let mut setup = Setup::new();
+    // As in a rollback.
+    setup.service.revision = RevisionNumber(1);
+    setup.set_ready(&[1, 2]);
+    let mut client = setup.client();
+    for _ in 0..20 {
+        client.ask("GET /", "Accept: text/html,*/*\n");
+        let (replica, mut asked) = setup.accept_any();
+        asked.head();
+        asked.send(LAST_RESPONSE);
+        assert_eq!((replica, client.status()), (1, 204));
+    }
 }

@@ -14151,6 +14151,9 @@ pub mod directory {
         /// The replica that has claimed to be the primary last.
         #[prost(fixed32, optional, tag = "30")]
         pub primary_ipv4: ::core::option::Option<u32>,
+        /// The revision that all replicas are to have. 0 while a rollout is paused, and from leaders below feature level 24.
+        #[prost(uint64, tag = "31")]
+        pub revision: u64,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {
