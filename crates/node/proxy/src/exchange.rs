@@ -13,6 +13,7 @@ use crate::{
     AccessRecord,
     alarm::duration,
     client::Client,
+    core::assets::is_asset,
     counters::Verdict,
     table::{Entry, Target},
     upload::Upload,
@@ -137,11 +138,12 @@ impl Exchange {
             _ => Verdict::Answered,
         };
         self.has_failed = verdict == Verdict::Failed;
+        let is_asset = self.line.as_ref().is_some_and(|(_, uri, _)| is_asset(uri.path()));
         // The line refers to the buffer of the connection, which a long response must not keep.
         self.line.take_if(|_| !self.has_failed && self.visitor.is_none());
         if let Some((entry, client)) = self.entry.as_ref().zip(self.witness) {
             let sent_at = self.attempt.as_ref().map_or(now, |(upload, start)| upload.progress_since(*start));
-            entry.clients.add(client, verdict, now - sent_at);
+            entry.clients.add(client, is_asset, verdict, now - sent_at);
         }
     }
 

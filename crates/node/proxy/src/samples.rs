@@ -1,4 +1,6 @@
 //! The results that the clients of a route get, in one sample each second. All clients have the same weight.
+//!
+//! A page has many assets, which another server often delivers. So their successes do not make up for failing pages.
 
 use std::{
     net::IpAddr,
@@ -20,20 +22,27 @@ const CLIENTS: usize = 31;
 /// The number of samples for which the result of a client is remembered.
 const MEMORY: u8 = 30;
 
-/// The results of one route since the last sample: for each client its verdicts, and the number of slow answers.
+/// The results of one route since the last sample, for each client.
 #[derive(Default)]
-pub(crate) struct ClientVerdicts([(Verdicts, AtomicU32); CLIENTS]);
+pub(crate) struct ClientVerdicts([Results; CLIENTS]);
+
+#[derive(Default)]
+struct Results {
+    of_assets: Verdicts,
+    of_pages: Verdicts,
+    slow: AtomicU32,
+}
 
 impl ClientVerdicts {
     /// `wait` is the time between the end of the request and the head of its response.
-    pub fn add(&self, client: IpAddr, verdict: Verdict, wait: Duration) {
+    pub fn add(&self, client: IpAddr, is_asset: bool, verdict: Verdict, wait: Duration) {
         let number = match client {
             IpAddr::V4(address) => address.to_bits() as usize,
             // One client can have a whole /64.
             IpAddr::V6(address) => (address.to_bits() >> 64) as usize,
         };
-        let (verdicts, slow) = &self.0[number % CLIENTS];
-        verdicts.add(verdict);
+        let Results { of_assets, of_pages, slow } = &self.0[number % CLIENTS];
+        if is_asset { of_assets } else { of_pages }.add(verdict);
         if verdict == Verdict::Answered && wait >= duration(Rise::SLOW) {
             slow.fetch_add(1, Relaxed);
         }
@@ -44,21 +53,31 @@ impl ClientVerdicts {
 pub(crate) struct Sampler {
     failed: Shares,
     slow: Shares,
+    /// The clients for which most pages have failed in their last sample with any.
+    lack_pages: [bool; CLIENTS],
 }
 
 impl Default for Sampler {
     fn default() -> Sampler {
         let new = |of| Shares { clients: Default::default(), usual: Usual::new(of) };
-        Sampler { failed: new(RiseOf::Errors), slow: new(RiseOf::SlowResponses) }
+        Sampler {
+            failed: new(RiseOf::Errors),
+            slow: new(RiseOf::SlowResponses),
+            lack_pages: [false; CLIENTS],
+        }
     }
 }
 
 impl Sampler {
     /// Takes a sample. Returns its share of failures in percent, unless there were no requests.
     pub fn take(&mut self, results: &ClientVerdicts) -> Option<u8> {
-        for (client, (verdicts, slow)) in results.0.iter().enumerate() {
-            let (total, failed) = verdicts.take();
-            self.failed.clients[client].update(failed, total);
+        for (client, Results { of_assets, of_pages, slow }) in results.0.iter().enumerate() {
+            let ((assets, failed_assets), (pages, failed_pages)) = (of_assets.take(), of_pages.take());
+            let (share, lacks_pages) = (&mut self.failed.clients[client], &mut self.lack_pages[client]);
+            *lacks_pages =
+                if pages > 0 { 2 * failed_pages > pages } else { *lacks_pages && share.bad_left > 0 };
+            let (total, failed) = (assets + pages, failed_assets + failed_pages);
+            share.update(failed, if *lacks_pages { pages + failed_assets } else { total });
             self.slow.clients[client].update(slow.swap(0, Relaxed).into(), total);
         }
         for shares in [&mut self.failed, &mut self.slow] {
@@ -127,7 +146,7 @@ mod tests {
     use super::*;
 
     fn add(results: &ClientVerdicts, client: u8, verdict: Verdict, wait_s: u64) {
-        results.add([192, 0, 2, client].into(), verdict, Duration::from_secs(wait_s));
+        results.add([192, 0, 2, client].into(), false, verdict, Duration::from_secs(wait_s));
     }
 
     #[test]
@@ -141,6 +160,18 @@ mod tests {
             sampler.take(&results)
         };
         assert_eq!([fail(1), fail(2)], [Some(25), Some(100)]);
+    }
+
+    #[test]
+    fn assets_do_not_make_up_for_failing_pages() {
+        let (results, mut sampler) = (ClientVerdicts::default(), Sampler::default());
+        let mut sample = |page: Option<Verdict>| {
+            page.into_iter().for_each(|verdict| add(&results, 1, verdict, 0));
+            (0..9).for_each(|_| results.add([192, 0, 2, 1].into(), true, Verdict::Answered, Duration::ZERO));
+            sampler.take(&results)
+        };
+        let samples = [None, Some(Verdict::Failed), None, Some(Verdict::Answered), None].map(&mut sample);
+        assert_eq!(samples, [Some(0), Some(100), None, Some(0), Some(0)]);
     }
 
     #[test]
