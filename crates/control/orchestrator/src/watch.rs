@@ -1,4 +1,4 @@
-//! The watch: an update completes only when its replicas have stayed ready for `watch`, and their crashes fail it until
+//! The watch: a rollout completes only when its replicas have stayed ready for `watch`, and their crashes fail it until
 //! then.
 //!
 //! Nothing else waits for it. Old replicas stop and dependent services start once the new replicas are available, so the
@@ -15,15 +15,15 @@ use crate::{
     draft::Draft, error_rates, slot_replica::SlotReplica, startup, unhealthy::REPORT_DELAY, waiting::Outlook,
 };
 
-/// Whether the rollout is an update that has to pass the watch.
+/// Whether the rollout has to pass the watch.
 fn applies(draft: &Draft<'_>) -> bool {
     let (update, rollout) = (&draft.service.spec.update, &draft.rollout);
     update.watch > update.min_ready
         && update.on_failure != OnFailure::Continue
         && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
         && draft.service.halt().is_none()
-        && !startup::is_first_deploy(draft)
-        && rollout.from.is_some_and(|old| error_rates::is_unproven(draft, rollout.to, old))
+        && (startup::is_first_deploy(draft)
+            || rollout.from.is_some_and(|old| error_rates::is_unproven(draft, rollout.to, old)))
 }
 
 /// Whether a replica has yet to pass the watch. Programs that end with success have not crashed, however soon they do.
@@ -44,10 +44,14 @@ pub(crate) fn has_crashed(draft: &Draft<'_>, container: &ContainerObserved) -> b
 }
 
 /// Returns the time at which a replica fails that still runs, but has lost its readiness. Its check may depend on a service
-/// that is starting, and nothing announces the end of that.
+/// that is starting, and nothing announces the end of that. A first deploy has its whole deadline, because programs
+/// also restart to end their setup.
 pub(crate) fn recovery_due(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Timestamp> {
     let seen = replica.observed.filter(|seen| seen.ready_since.is_none() && !replica.is_node_silent)?;
     let lost_at = draft.observations.lost_readiness_at(replica.id).filter(|_| covers(draft, replica))?;
+    if startup::is_first_deploy(draft) {
+        return Some(seen.timeline.started? + draft.service.spec.update.healthy_deadline);
+    }
     let has_kept_running = |container: &ContainerObserved| matches!(container.state, ContainerState::Running { since, ready: false, .. } if since + REPORT_DELAY < lost_at);
     let from = if startup::other_services_start(draft, |_| true) { draft.now } else { lost_at };
     seen.containers.iter().any(has_kept_running).then(|| from + draft.service.spec.update.watch)

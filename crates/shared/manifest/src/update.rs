@@ -77,7 +77,7 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
         )
         .field(
             "watch",
-            "How long the new replicas of an update must stay ready before it completes. Crashes fail it until then. \
+            "How long the new replicas of a deploy must stay ready before it completes. Crashes count until then. \
              Traffic, old replicas and dependent services do not wait for this.",
             Span { min: Millis::ZERO, max: HOUR },
             lens!(rest.watch),

@@ -325,7 +325,7 @@ pub struct UpdatePolicy {
     pub overlaps_with_data: bool,
     /// How long a new replica must be ready before it counts as available.
     pub min_ready: Millis,
-    /// How long the replicas of an update must stay ready before it completes. Unlike `min_ready`, it delays nothing else.
+    /// How long the replicas of a rollout must stay ready before it completes. Unlike `min_ready`, it delays nothing else.
     pub watch: Millis,
     /// The time from the start of a replica's containers until it must be ready. After that, the replica has failed.
     /// Pulling images does not count.

@@ -278,7 +278,7 @@ pub struct UpdatePolicy {
     /// A second exit also fails the first rollout. Since feature level 23.
     #[prost(bool, tag = "11")]
     pub fail_fast: bool,
-    /// How long the replicas of an update must stay ready before it completes. Since feature level 23.
+    /// How long the replicas of a rollout must stay ready before it completes. Since feature level 23.
     #[prost(uint64, tag = "12")]
     pub watch_ms: u64,
     /// Whether start-first still applies once a volume that is created by the first write exists.

@@ -119,7 +119,7 @@ fn first_start(found: &ServiceView, revision: RevisionNumber) -> Option<Doubt> {
     let is_first = rollout.from.is_none_or(|from| from == revision) && rollout.to == revision;
     let have_started = found.replicas.iter().filter(runs).count() as u32 >= found.wanted;
     (is_first && have_started && found.ready < found.wanted).then(|| Doubt {
-        patience: Duration::from_millis(spec.update.min_ready.0),
+        patience: Duration::from_millis(spec.update.min_ready.max(spec.update.watch).0),
         outcome: Outcome::Done,
         text: "has started, and is not ready yet; --wait waits for that".to_owned(),
     })
