@@ -84,7 +84,7 @@ impl ExitReporter {
                 false => Ok(Vec::new()),
             };
             told.is_unreadable |= lines.is_err();
-            progress.note(&text(&heading, lines, &mut told.last));
+            progress.note(&with_log_lines(&heading, lines, &mut told.last));
             if !told.has_hint
                 && let Some(found) = answer.service(&service)
             {
@@ -116,14 +116,18 @@ impl ExitReporter {
                     continue;
                 }
                 let lines = last_log_lines::read(client, key, source).await;
-                let text = text(&format!("{key}: {heading}"), lines, &mut Vec::new());
+                let text = with_log_lines(&format!("{key}: {heading}"), lines, &mut Vec::new());
                 // The lines are part of the error, which `--quiet` does not omit.
                 if is_quiet() { report(&format!("{text}\n")) } else { progress.note(&text) }
             } else if !found.service.spec.is_job()
                 && let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
                 && !lines.is_empty()
             {
-                progress.note(&text(&format!("revision {to} of {key}"), Ok(lines.clone()), &mut Vec::new()));
+                progress.note(&with_log_lines(
+                    &format!("revision {to} of {key}"),
+                    Ok(lines.clone()),
+                    &mut Vec::new(),
+                ));
                 note_hint(&lines, found, progress);
             }
         }
@@ -199,7 +203,11 @@ fn describe(exit: &Exit) -> String {
 }
 
 /// Formats an exit with its log lines. Lines that are equal to those of the previous exit are not repeated.
-fn text(heading: &str, lines: Result<Vec<String>, String>, before: &mut Vec<String>) -> String {
+pub(super) fn with_log_lines(
+    heading: &str,
+    lines: Result<Vec<String>, String>,
+    before: &mut Vec<String>,
+) -> String {
     match lines {
         Ok(lines) if lines.is_empty() => format!("  {heading}"),
         Ok(lines) if lines == *before => format!("  {heading} (same last log lines)"),
@@ -220,7 +228,7 @@ mod tests {
     fn does_not_repeat_equal_log_lines() {
         let mut before = Vec::new();
         let mut told = |heading: &str, lines: &[&str]| {
-            text(heading, Ok(lines.iter().map(|line| (*line).to_owned()).collect()), &mut before)
+            with_log_lines(heading, Ok(lines.iter().map(|line| (*line).to_owned()).collect()), &mut before)
         };
         assert_eq!(
             told("web.1 ended", &["no", "url"]),

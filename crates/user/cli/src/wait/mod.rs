@@ -4,6 +4,7 @@
 //! verdicts. The output of jobs and of `preDeploy` commands is printed before the result ([`runs`]). Finally, the routes
 //! of the deployed services have to work ([`routes`]).
 
+mod checks;
 mod driver;
 mod exits;
 mod routes;
@@ -25,7 +26,7 @@ use client::{
 use model::{ServiceKey, WaitingOn};
 
 pub use self::driver::Driver;
-use self::{exits::ExitReporter, runs::RunOutputs};
+use self::{checks::CheckReporter, exits::ExitReporter, runs::RunOutputs};
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
@@ -122,14 +123,20 @@ pub async fn follow(
         if let Some(answer) = answer.transpose()? {
             follower.outputs.update(client, open.values(), &answer);
             follower.exits.report(client, open.values(), &answer, &mut driver.progress).await;
+            let deployed = open.values().filter(|target| !matches!(target, WaitTarget::Gone { .. }));
+            deployed
+                .filter_map(|it| answer.service(it.service()))
+                .for_each(|found| follower.checks.observe(found));
             follower.last = Some(answer);
         }
+        follower.checks.report_due(client, &mut driver.progress).await;
         open.retain(|_, target| follower.update(target, driver).is_none());
     }
     drop(watch);
-    let Follower { last: Some(answer), exits, outputs, results, released, .. } = follower else {
+    let Follower { last: Some(answer), checks, exits, outputs, results, released, .. } = follower else {
         return Ok(driver.worst());
     };
+    checks.report_rest(&mut driver.progress);
     outputs.warn_of_gaps();
     warn_of(&released.warnings(&answer));
     match driver.worst().is_deployed() {
@@ -156,6 +163,7 @@ struct Follower {
     released: Released,
     last: Option<ClusterStatus>,
     results: BTreeMap<ServiceKey, Outcome>,
+    checks: CheckReporter,
     exits: ExitReporter,
     outputs: RunOutputs,
     /// The targets that are jobs, also after their deletion.
