@@ -193,3 +193,27 @@ fn requests_wait_for_the_restart_of_a_single_replica() {
     );
     hosts.end();
 }
+
+#[test]
+fn a_deploy_says_why_a_running_replica_is_unhealthy_and_names_a_killed_one() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  web:
+    <<: *brief
+    command: [sh, -c, 'trap \"\" TERM; echo serves $$V; sleep 9999']
+    environment: [V]
+    stop_grace_period: 1s
+    deploy: {update_config: {order: stop-first}}
+    healthcheck: {test: 'echo lacks table $$V; [ $$V != bad ]', interval: 1s, timeout: 30s, retries: 1}",
+    );
+    shop.ok("V=one wharf up -d");
+    shop.wait_for("wharf logs web", "serves one");
+    shop.says("V=two wharf up -d", 0, &["web.1 was killed", "stop_grace_period"]);
+    shop.ok("touch log; V=bad wharf up -d >log 2>&1 &");
+    for part in ["web.1 runs, but is not healthy", "| serves bad", "check | lacks table bad", "`preDeploy`"] {
+        shop.wait_for("cat log", part);
+    }
+    hosts.end();
+}

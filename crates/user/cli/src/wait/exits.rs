@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::{
     Client,
-    display::container_name,
-    status::{ClusterStatus, ServiceView},
+    display::{container_name, slot_name},
+    status::{ClusterStatus, ReplicaView, ServiceView},
     text::printable,
     wait::{
         hints,
@@ -16,8 +16,8 @@ use client::{
     },
 };
 use model::{
-    EventKind, Exit, ExitCause, Name, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey, Timestamp,
-    waiting::roughly,
+    EventKind, Exit, ExitCause, Name, Phase, Replica, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey,
+    Timestamp, waiting::roughly,
 };
 
 use super::{WaitTarget, runs::RunOutputs};
@@ -34,6 +34,7 @@ pub struct ExitReporter {
     told: BTreeSet<(ReplicaId, Name, Timestamp)>,
     services: BTreeMap<ServiceKey, Reported>,
     awaited: BTreeMap<ServiceKey, RevisionNumber>,
+    stopping_since: BTreeMap<ReplicaId, Timestamp>,
     /// The time of the first status, by the server's clock.
     began: Option<Timestamp>,
 }
@@ -133,10 +134,44 @@ impl ExitReporter {
         }
     }
 
+    /// Returns a warning for each service with an old replica that was killed at the end of its grace period, or that has
+    /// used most of it. The wait does not last until such replicas have ended.
+    pub(super) fn kills(&self, answer: &ClusterStatus) -> Vec<String> {
+        let mut warnings = BTreeMap::new();
+        for event in answer.events.iter().filter(|event| self.began.is_some_and(|began| event.at >= began)) {
+            if let Some(EventKind::ContainerExited { slot, container, stop: Some(stop), .. }) = &event.kind
+                && let Some(key) =
+                    event.service.as_ref().filter(|key| stop.killed && self.awaited.contains_key(key))
+            {
+                let (name, took) =
+                    (container_name(key, Some(slot.get()), container.as_str()), roughly(stop.took));
+                warnings.insert(
+                    key,
+                    format!("{name} was killed, because it still ran {took} after its stop signal"),
+                );
+            }
+        }
+        for found in answer.services.iter().filter(|found| self.awaited.contains_key(&found.service.key)) {
+            let late = stopping(found).find_map(|replica| {
+                let grace = found.revision(replica.revision)?.template.stop_grace;
+                let has_used_most = answer.now.since(*self.stopping_since.get(&replica.id)?).0 > grace.0 / 2;
+                has_used_most.then(|| {
+                    format!("{} still runs, and is killed {grace} after its stop signal", slot_name(replica))
+                })
+            });
+            warnings.extend(late.map(|text| (&found.service.key, text)));
+        }
+        let advice = "`stop_grace_period` (in a manifest, `stopGrace`) gives its work more time";
+        warnings.into_values().map(|text| format!("the old {text}; {advice}")).collect()
+    }
+
     fn find_new(&mut self, target: &WaitTarget, answer: &ClusterStatus) -> Vec<NewExit> {
         let began = *self.began.get_or_insert(answer.now);
         let service = target.service();
         let Some(found) = answer.service(service) else { return Vec::new() };
+        for replica in stopping(found) {
+            self.stopping_since.entry(replica.id).or_insert(answer.now);
+        }
         let rollout = &found.service.rollout;
         let revision = match target {
             WaitTarget::Runs { generation, revision, .. }
@@ -177,6 +212,12 @@ impl ExitReporter {
         }
         new
     }
+}
+
+fn stopping(found: &ServiceView) -> impl Iterator<Item = &Replica> {
+    let is_stopping =
+        |view: &&ReplicaView| view.observed.as_ref().is_some_and(|seen| seen.phase == Phase::Stopping);
+    found.replicas.iter().filter(is_stopping).map(|view| &view.replica)
 }
 
 /// Prints the advice for these log lines. Returns whether there is any.

@@ -138,6 +138,7 @@ pub async fn follow(
     };
     checks.report_rest(&mut driver.progress);
     outputs.warn_of_gaps();
+    warn_of(&exits.kills(&answer));
     warn_of(&released.warnings(&answer));
     match driver.worst().is_deployed() {
         true => report(&rollouts::warnings(&answer)),
