@@ -16,7 +16,18 @@ pub(super) struct Filter {
     pub(super) run: Option<u64>,
     pub(super) container: Option<Name>,
     pub(super) search: String,
+    since: Option<Period>,
 }
+
+/// The value of the parameter `since`, its words, and its length in hours.
+type Period = (&'static str, &'static str, u64);
+
+pub(super) const PERIODS: [Period; 4] = [
+    ("1h", "Last hour", 1),
+    ("12h", "Last 12 hours", 12),
+    ("24h", "Last day", 24),
+    ("168h", "Last week", 168),
+];
 
 /// The value of the parameter `replica`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,21 +64,47 @@ impl Filter {
         let revision = visit.parsed("revision")?.filter(|_| !has_id && run.is_none());
         let (container, search) =
             (visit.parsed("container")?, visit.text("search").unwrap_or_default().to_owned());
-        Ok(Filter { key: visit.key()?, replica, revision, run, container, search })
+        let period = |text| {
+            let found = PERIODS.into_iter().find(|(value, ..)| *value == text);
+            found.ok_or_else(|| Error::new("`since` is one of 1h, 12h, 24h and 168h"))
+        };
+        let since = visit.text("since").map(period).transpose()?;
+        Ok(Filter { key: visit.key()?, replica, revision, run, container, search, since })
     }
 
     /// Returns the URL of `stream` or `download` with these filters.
     pub(super) fn url(&self, of: &str) -> String {
-        let Filter { key, replica, revision, run, container, search } = self;
+        let Filter { key, replica, revision, run, container, search, since } = self;
         let query = [
             ("replica", replica.map(|replica| replica.to_string())),
             ("revision", revision.map(|revision| revision.to_string())),
             ("run", run.map(|run| run.to_string())),
             ("container", container.as_ref().map(Name::to_string)),
             ("search", Some(search.clone())),
+            ("since", since.map(|(value, ..)| value.to_owned())),
         ];
         let query = query.map(|(name, value)| (name, value.unwrap_or_default()));
         urls::with_query(&format!("{}/logs/{of}", urls::service(key)), query)
+    }
+
+    /// Whether the lines of replaced replicas count too, as for `wharf logs`.
+    fn is_search(&self) -> bool {
+        (!self.search.is_empty() || self.since.is_some()) && self.run.is_none()
+    }
+
+    /// Returns the request for the last lines, and for all that follow.
+    pub(super) fn following(&self, tail: u64) -> v1::LogsRequest {
+        let (request, resumes) = (self.request(), self.is_search());
+        // A stream has the lines of removed replicas if it resumes at some time.
+        let since_unix_ms = request.since_unix_ms.or(resumes.then_some(0));
+        v1::LogsRequest {
+            follow: true,
+            tail: Some(tail),
+            since_unix_ms,
+            resumes,
+            with_removed: false,
+            ..request
+        }
     }
 
     /// Returns the request for all stored lines.
@@ -84,24 +121,29 @@ impl Filter {
             run: self.run,
             container: self.container.as_ref().map(Name::to_string),
             search: self.search.clone(),
+            since_unix_ms: self
+                .since
+                .map(|(.., hours)| client::clock::now().0.saturating_sub(hours * 3_600_000)),
+            with_removed: self.is_search(),
             report_silent: true,
             ..Default::default()
         }
     }
 
     pub(super) fn command(&self) -> String {
-        let Filter { key, replica, revision, run, container, search } = self;
+        let Filter { key, replica, revision, run, container, search, since } = self;
         let replica = replica.map(|replica| match replica {
             Selected::Slot(slot) => format!(".{slot}"),
             Selected::Id(id) => format!(" --replica {id}"),
         });
         let parts = [
-            Some(format!("wharf logs -f {key}")),
+            Some(format!("wharf logs {}{key}", if self.is_search() { "" } else { "-f " })),
             replica,
             revision.map(|revision| format!(" --revision {revision}")),
             run.map(|run| format!(" --run {run}")),
             container.as_ref().map(|container| format!(" --container {container}")),
             (!search.is_empty()).then(|| format!(" --search={}", client::text::shell_word(search))),
+            since.map(|(value, ..)| format!(" --since {value}")),
         ];
         parts.into_iter().flatten().collect()
     }

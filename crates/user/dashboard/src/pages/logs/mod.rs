@@ -14,7 +14,7 @@ use client::{Error, display::container_name, status::ServiceView, text::printabl
 use maud::{Markup, html};
 use proto::{search::LogSearch, v1};
 
-use self::filter::{Filter, Selected};
+use self::filter::{Filter, PERIODS, Selected};
 use super::service::{Tab, Workload};
 use crate::{
     page::{Page, page},
@@ -111,6 +111,7 @@ fn filters(visit: &Visit, filter: &Filter, found: &ServiceView) -> Markup {
         form #filter .filter role="search" action=(visit.path) data-filter {
             input type="search" name="search" value=[visit.text("search")] placeholder="Search the logs"
                 aria-label="Search the logs" aria-keyshortcuts="/" maxlength=(LogSearch::MAX_BYTES / 4);
+            (choice(visit, "since", "Period", "Any time", PERIODS.map(|(value, words, _)| (value.to_owned(), words.to_owned()))))
             (choice(visit, "replica", "Replica", "All replicas", slots))
             @if filter.run.is_none() && (!is_job || filter.revision.is_some()) {
                 (choice(visit, "revision", "Revision", "Running now", revisions))

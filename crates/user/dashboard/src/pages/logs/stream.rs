@@ -97,7 +97,7 @@ impl Reader {
         let filter = Filter::read(visit)?;
         let position = visit.text("after").and_then(LogPosition::parse).unwrap_or_default();
         let tail = visit.parsed("tail")?.unwrap_or(MAX_TAIL).min(MAX_TAIL);
-        let request = v1::LogsRequest { follow: true, tail: Some(tail), ..filter.request() };
+        let request = filter.following(tail);
         Ok(Reader {
             service: filter.key.name.to_string(),
             events: LogStream::start(&visit.session.client, log_stream::resumed(request, &position), None),
