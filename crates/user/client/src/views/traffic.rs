@@ -45,7 +45,10 @@ pub fn route_usage(traffic: &v1::RouteTraffic, period_ms: u64) -> RouteUsage {
     }
 }
 
-/// Estimates a quantile of the latency as Prometheus does: linearly within its bucket, and at most as the last bound.
+const FIRST_WIDE_BUCKET_MS: f64 = 2_500.0;
+
+/// Estimates a quantile of the latency as Prometheus does: linearly within its bucket. The buckets from 2.5 s on are
+/// so wide that this could exceed every request by far, so their lower bounds stand for them.
 pub(crate) fn quantile_ms(
     bounds_us: &[u64],
     counts: impl Iterator<Item = f64> + Clone,
@@ -54,7 +57,9 @@ pub(crate) fn quantile_ms(
     let mut rank = Some(quantile * counts.clone().sum::<f64>()).filter(|rank| *rank > 0.0)?;
     let mut lower = 0.0;
     for (upper, count) in bounds_us.iter().map(|us| *us as f64 / 1e3).zip(counts) {
-        if rank <= count {
+        if lower >= FIRST_WIDE_BUCKET_MS && rank <= count {
+            break;
+        } else if rank <= count {
             return Some(rounded(lower + (upper - lower) * rank / count));
         }
         (rank, lower) = (rank - count, upper);
@@ -99,6 +104,12 @@ mod tests {
                 route_usage(&v1::RouteTraffic { latencies, latency_bounds_us, ..Default::default() }, 1);
             assert_eq!([usage.p50_ms, usage.p99_ms], expected);
         }
+    }
+
+    #[test]
+    fn quantiles_of_slow_requests_exceed_none_of_them() {
+        let bounds_us = [2_500_000, 10_000_000, 60_000_000];
+        assert_eq!(quantile_ms(&bounds_us, [0.0, 0.0, 9.0].into_iter(), 0.5), Some(10_000.0));
     }
 
     #[test]
