@@ -77,7 +77,8 @@ pub fn images_to_retain(
 /// Returns the images in `asked` that enough other holders provide to the cluster.
 ///
 /// These holders come before this node in the order of each namespace that uses the image. Nodes that ask at the same
-/// time can therefore never rely on each other. A node that is low on disk space need not provide images of registries.
+/// time can therefore never rely on each other. A node that is low on disk space provides an image of a registry only
+/// while no node with space does.
 pub fn copyable_elsewhere(
     state: &State,
     observed: &Observations,
@@ -86,10 +87,16 @@ pub fn copyable_elsewhere(
 ) -> BTreeSet<Digest> {
     let needed = needed(state, |image| asked.contains(image));
     let is_provided = |(image, need): &(&Digest, Need<'_>)| {
-        if !need.is_own && is_disk_low(observed, node) {
+        let scope = |node: NodeId| Scope::on(state, observed, node, image, need);
+        let relieves = |other: NodeId| {
+            !is_disk_low(observed, other) && is_holder(observed, other) && scope(other).includes(scope(node))
+        };
+        if !need.is_own
+            && is_disk_low(observed, node)
+            && image_sources(state, observed, image).any(|(other, _)| relieves(other))
+        {
             return true;
         }
-        let scope = |node: NodeId| Scope::on(state, observed, node, image, need);
         need.namespaces.iter().all(|namespace| {
             let order = |node: NodeId| (scope(node), rank(state, observed, namespace, node));
             let own = order(node);

@@ -86,7 +86,7 @@ impl Fetcher {
         host.puller.parse(&source.reference).map_err(|failure| failure.action_error())?;
         let keep = match wanted.purpose {
             Purpose::Provide | Purpose::ProvideAllPlatforms => Keep::All,
-            Purpose::Run if self.copier.has_peers() && !host.is_disk_low() => Keep::Fetched,
+            Purpose::Run if self.copier.has_peers() => Keep::Fetched,
             Purpose::Run => Keep::Nothing,
         };
         let copied = self.copier.copy(host, &wanted.digest, Extent::Own(keep), Patience::Short).await;

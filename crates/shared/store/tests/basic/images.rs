@@ -268,6 +268,29 @@ fn keeps_two_copies_of_images_from_registries() {
 }
 
 #[test]
+fn a_node_with_a_low_disk_provides_an_image_of_a_registry_until_one_with_space_does() {
+    let (mut cluster, image) = (Cluster::new(&[&[1], &[1], &[]]), digest(1));
+    let mut web = apply_of("web", spec(1, 1, &[]));
+    web.spec.template.main.image.digest = Some(image.clone());
+    web.spec.template.main.image.from_registry = true;
+    cluster.state.say(Command::Apply(web)).unwrap();
+    for node in [1, 2] {
+        let (cpu, memory, health) = Default::default();
+        let usage = model::Usage { cpu, memory, free_disk: Some(model::Bytes(1)), obstacle: None, health };
+        cluster.observed.set_usage(NodeId(node), usage);
+    }
+    let asked = BTreeSet::from([image]);
+    let provide = |cluster: &Cluster| {
+        [1, 2].map(|node| {
+            copyable_elsewhere(&cluster.state, &cluster.observed, NodeId(node), &asked).is_empty()
+        })
+    };
+    assert_eq!(provide(&cluster), [true, true]);
+    cluster.observed.set_digests(NodeId(3), Some(asked.clone()));
+    assert_eq!(provide(&cluster), [false, false]);
+}
+
+#[test]
 fn nodes_that_cannot_provide_an_image_do_not_count_as_holders() {
     let mut cluster = Cluster::new(&[&[1], &[1], &[1], &[1]]);
     let image = digest(1);
