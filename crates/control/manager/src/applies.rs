@@ -124,6 +124,9 @@ impl<C: Codec> Manager<C> {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
         self.adapt_to_older_agents(&mut spec, running)?;
+        if self.postpones_domain_name(&service, &spec.template) {
+            spec.template.domain_name = None;
+        }
         let (hash, release) = (self.hash(&spec.template), self.next_release());
         // The same files from another checkout are no change.
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
@@ -148,6 +151,24 @@ impl<C: Codec> Manager<C> {
             author,
             at: now,
         })
+    }
+
+    /// Whether a service gets its first domain name only with a later deploy. Earlier versions made only an alias of it.
+    /// Such a service must neither be replaced for the domain alone, nor lose the nodes with older agents.
+    fn postpones_domain_name(&self, key: &ServiceKey, new: &ReplicaTemplate) -> bool {
+        let (Some(host), Some(domain)) = (&new.hostname, &new.domain_name) else { return false };
+        let state = self.proposed_state();
+        let service = state.service(key);
+        let runs = service.and_then(|service| state.revision(key, service.revision));
+        if runs.is_some_and(|runs| runs.template.domain_name.is_some()) {
+            return false;
+        }
+        let alias = format!("{host}.{domain}").to_ascii_lowercase();
+        let hash = self.hash(&ReplicaTemplate { domain_name: None, ..new.clone() });
+        let is_unchanged = runs.is_some_and(|runs| runs.hash == hash)
+            && service.is_some_and(|service| service.spec.aliases.contains(&alias));
+        let mut reports = state.nodes().filter_map(|node| self.observed.node(node.info.id));
+        is_unchanged || reports.any(|report| report.level < FeatureLevel::DOMAIN_NAMES)
     }
 
     /// Whether an agent has this level or a later one, but not [`FeatureLevel::COMPOSE_SEMANTICS`].

@@ -30,12 +30,10 @@ pub fn replicas(view: &View, node: NodeId) -> BTreeMap<(Fate, &ServiceKey), u32>
 
 pub fn volumes(view: &View, node: NodeId) -> impl Iterator<Item = (Fate, &VolumeKey)> {
     let here = view.state.volumes().iter().filter(move |volume| volume.current.node == node);
-    here.map(|volume| &volume.key).map(|key| {
-        match (obstacle(view, key), view.state.volume_group([key]).leaves_on_drain()) {
-            (Some(obstacle), _) => (Fate::Stays(format!("Stays: {obstacle}.")), key),
-            (None, false) => (Fate::Stays(format!("Stays. `wharf volume move {key}` moves it.")), key),
-            (None, true) => (Fate::Moves("Is copied as soon as another node can take it.".to_owned()), key),
-        }
+    here.map(|volume| &volume.key).map(|key| match (obstacle(view, key), leaves(view, key)) {
+        (Some(obstacle), _) => (Fate::Stays(format!("Stays: {obstacle}.")), key),
+        (None, false) => (Fate::Stays(format!("Stays. `wharf volume move {key}` moves it.")), key),
+        (None, true) => (Fate::Moves("Is copied as soon as another node can take it.".to_owned()), key),
     })
 }
 
@@ -53,7 +51,7 @@ fn of_replica(view: &View, service: &Service, replica: &Replica) -> Fate {
         return Fate::Ends("Stops once the other members are available. With volumes, it returns when the node is uncordoned.".to_owned());
     }
     if let Some(volume) = view.state.volume_uses(replica).pop() {
-        if !view.state.volume_group([&volume.key]).leaves_on_drain() {
+        if !leaves(view, &volume.key) {
             return stays("its volumes are on this node, and it has no `onDrain: move`");
         }
         return match obstacle(view, &volume.key) {
@@ -74,6 +72,12 @@ fn of_replica(view: &View, service: &Service, replica: &Replica) -> Fate {
     } else {
         Fate::Moves("Is replaced if another node can take it.".to_owned())
     }
+}
+
+/// Whether the present drain moves a volume, or any drain would.
+fn leaves(view: &View, key: &VolumeKey) -> bool {
+    view.state.volume_group([key]).leaves_on_drain()
+        || view.state.volumes().get(key).is_some_and(|volume| view.state.is_moved_by_drain(volume))
 }
 
 fn obstacle(view: &View, volume: &VolumeKey) -> Option<String> {

@@ -135,8 +135,8 @@ impl NodeRequest {
         match self {
             NodeRequest::Cordon { reason } => NodeChange::Cordon { reason },
             NodeRequest::Uncordon => NodeChange::Uncordon,
-            NodeRequest::Drain { within, reason } => {
-                NodeChange::Drain { deadline: within.map(|within| now + within), reason }
+            NodeRequest::Drain { within, reason, moves_volumes } => {
+                NodeChange::Drain { deadline: within.map(|within| now + within), reason, moves_volumes }
             }
             NodeRequest::Label { set, unset } => NodeChange::Label { set, unset },
             NodeRequest::Ssh { address } => NodeChange::Ssh { address },

@@ -125,14 +125,16 @@ fn spec(
     capabilities: oci::Capabilities,
 ) -> Result<Spec, OciSpecError> {
     let root = RootBuilder::default().path("rootfs").readonly(source.container.read_only_rootfs).build()?;
-    SpecBuilder::default()
+    let mut spec = SpecBuilder::default()
         .version("1.2.0")
         .hostname(source.assignment.hostname())
         .root(root)
         .process(process::process(source, argv, capabilities)?)
         .mounts(mounts::mounts(source)?)
         .linux(linux::linux(source)?)
-        .build()
+        .build()?;
+    spec.set_domainname(source.assignment.template.domain_name.clone());
+    Ok(spec)
 }
 
 /// Whether a container only waits for the command that the client of an attached attempt supplies.

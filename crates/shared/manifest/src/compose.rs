@@ -234,7 +234,7 @@ pub(crate) fn field(record: &str, key: &str, node: &Node) -> Option<String> {
         "links" | "external_links" => {
             Some("remove it: replicas reach services by their names and `aliases`".to_owned())
         }
-        "domainname" => Some("write the whole name in `spec.hostname`".to_owned()),
+        "domainname" => Some("write `spec.domainName`".to_owned()),
         "shm_size" => {
             let size = value.and_then(meant_bytes).map_or("64Mi".to_owned(), |bytes| bytes.to_string());
             Some(format!("write `shmSize: {size}`"))

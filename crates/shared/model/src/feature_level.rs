@@ -161,6 +161,9 @@ impl FeatureLevel {
     pub const VARIABLES: FeatureLevel = FeatureLevel(24);
     /// Agents check unready replicas eagerly, and report those that are only slow.
     pub const SLOW_REPLICAS: FeatureLevel = FeatureLevel(24);
+    /// Drains that move all volumes. Only servers need this level.
+    pub const MOVING_DRAINS: FeatureLevel = FeatureLevel(24);
+    pub const DOMAIN_NAMES: FeatureLevel = FeatureLevel(24);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -222,6 +222,8 @@ pub enum Scheduling {
         /// After this time, replicas stop even if they could not be replaced.
         deadline: Option<Timestamp>,
         reason: Option<String>,
+        /// Whether volumes also move without `onDrain: move`.
+        moves_volumes: bool,
     },
 }
 

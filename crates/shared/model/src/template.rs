@@ -34,6 +34,8 @@ pub struct ReplicaTemplate {
     pub dns_servers: Vec<IpAddr>,
     /// The host name in the containers. `None`: that of the slot, such as `web-3`.
     pub hostname: Option<String>,
+    /// The domain that follows the host name in the full name, which `hostname -f` prints.
+    pub domain_name: Option<String>,
     /// Kernel parameters of the replica's network and IPC namespaces.
     pub sysctls: BTreeMap<String, String>,
     /// Whether the containers are in the network namespace of the host.
@@ -60,6 +62,7 @@ impl ReplicaTemplate {
             extra_hosts: BTreeMap::new(),
             dns_servers: Vec::new(),
             hostname: None,
+            domain_name: None,
             sysctls: BTreeMap::new(),
             host_network: false,
             restart: RestartPolicy::default(),
@@ -82,6 +85,7 @@ impl ReplicaTemplate {
             extra_hosts,
             dns_servers,
             hostname,
+            domain_name,
             sysctls,
             host_network,
             restart,
@@ -104,7 +108,8 @@ impl ReplicaTemplate {
         let options = if is_plain { FeatureLevel::FIRST } else { FeatureLevel::CONTAINER_OPTIONS };
         let once =
             if restart.when == RestartWhen::Once { FeatureLevel::SCRIPTS } else { FeatureLevel::FIRST };
-        let own = search.max(hosts).max(once).max(runs).max(options);
+        let domain = if domain_name.is_some() { FeatureLevel::DOMAIN_NAMES } else { FeatureLevel::FIRST };
+        let own = search.max(hosts).max(once).max(runs).max(options).max(domain);
         self.containers().map(ContainerSpec::needs).fold(own, FeatureLevel::max)
     }
 

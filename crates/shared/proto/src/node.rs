@@ -73,6 +73,7 @@ table::oneofs! {
             since as since_unix_ms: newtype(Timestamp),
             deadline as deadline_unix_ms: optional_newtype(Timestamp),
             reason: same,
+            moves_volumes: same,
         } => Draining(v1::node::Draining),
         _ => Open,
     }

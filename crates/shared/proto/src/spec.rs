@@ -140,6 +140,7 @@ table::conversions! {
         extra_hosts: map(same, address),
         dns_servers: each(address),
         hostname: same,
+        domain_name: same,
         sysctls: same,
         host_network: same,
         restart_nonce: same,

@@ -326,6 +326,7 @@ pub enum NodeChange {
     Drain {
         deadline: Option<Timestamp>,
         reason: Option<String>,
+        moves_volumes: bool,
     },
     /// Sets and removes labels.
     Label {
@@ -348,6 +349,7 @@ impl NodeChange {
             NodeChange::Label { set, .. } if set.contains_key(Node::RESERVED_LABEL) => {
                 FeatureLevel::SLOT_TARGETS
             }
+            NodeChange::Drain { moves_volumes: true, .. } => FeatureLevel::MOVING_DRAINS,
             NodeChange::Ssh { .. } => FeatureLevel::SSH_ACCESS,
             NodeChange::Down { .. }
             | NodeChange::Up

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{HostFolder, OnDrain, Scheduling, Service, Slot, TransferKey, Volume, VolumeKey};
+use model::{HostFolder, Mode, OnDrain, Scheduling, Service, Slot, TransferKey, Volume, VolumeKey};
 
 use crate::State;
 
@@ -120,10 +120,19 @@ impl State {
         Some(self.volume_group([&VolumeKey::of_slot(&service.key, Slot::FIRST, name)]))
     }
 
-    /// Whether the leader moves a volume by itself, because its node is drained and a user of its group asks for that.
+    /// Whether the leader moves a volume by itself, because its node is drained, and the drain or a user of its group
+    /// asks for that.
     pub fn is_moved_by_drain(&self, volume: &Volume) -> bool {
-        let node = self.node(volume.current.node);
-        node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }))
-            && self.volume_group([&volume.key]).leaves_on_drain()
+        let scheduling = self.node(volume.current.node).map(|node| &node.scheduling);
+        let Some(Scheduling::Draining { moves_volumes, .. }) = scheduling else { return false };
+        let group = self.volume_group([&volume.key]);
+        group.leaves_on_drain() || *moves_volumes && !self.belongs_to_node(&group)
+    }
+
+    /// Whether a group has a global service, which cannot move, or a folder of the host, which a move would leave stale.
+    fn belongs_to_node(&self, group: &VolumeGroup<'_>) -> bool {
+        let mut volumes = group.volumes.iter().filter_map(|key| self.volumes().get(key));
+        volumes.any(|volume| volume.current.id.is_host_folder())
+            || group.users.iter().any(|user| user.service.spec.mode == Mode::Global)
     }
 }

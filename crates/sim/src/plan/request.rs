@@ -156,7 +156,7 @@ impl NodeAction {
     pub(crate) fn request(self) -> NodeRequest {
         match self {
             NodeAction::Cordon => NodeRequest::Cordon { reason: None },
-            NodeAction::Drain { within } => NodeRequest::Drain { within, reason: None },
+            NodeAction::Drain { within } => NodeRequest::Drain { within, reason: None, moves_volumes: false },
             NodeAction::Label(name, value) => {
                 NodeRequest::Label { set: BTreeMap::from([(name.to_owned(), value)]), unset: BTreeSet::new() }
             }

@@ -125,6 +125,7 @@ pub enum NodeRequest {
     Drain {
         within: Option<Millis>,
         reason: Option<String>,
+        moves_volumes: bool,
     },
     Label {
         set: BTreeMap<String, String>,

@@ -40,7 +40,7 @@ impl<C: Codec> Manager<C> {
         true
     }
 
-    /// Starts to move the volumes of services with `onDrain: move` from draining nodes, whether or not a replica runs.
+    /// Starts to move the volumes that have to leave draining nodes, whether or not a replica runs.
     pub(super) fn move_from_draining_nodes(&mut self, now: Timestamp) {
         let state = self.proposed_state().clone();
         if !state.nodes().any(|node| matches!(node.scheduling, Scheduling::Draining { .. })) {

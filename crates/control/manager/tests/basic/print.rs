@@ -289,7 +289,7 @@ fn node_change(change: &NodeChange) -> String {
         NodeChange::Up => "is up".to_owned(),
         NodeChange::Cordon { reason } => format!("cordoned{}", because(reason)),
         NodeChange::Uncordon => "uncordoned".to_owned(),
-        NodeChange::Drain { deadline, reason } => {
+        NodeChange::Drain { deadline, reason, .. } => {
             let by = deadline.map(|at| format!(" by {}", at.0)).unwrap_or_default();
             format!("drained{by}{}", because(reason))
         }

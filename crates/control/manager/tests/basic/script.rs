@@ -404,11 +404,11 @@ fn node_request(verb: &str, words: &[&str]) -> Option<NodeRequest> {
         "uncordon" => NodeRequest::Uncordon,
         "drain" => {
             let within = match words {
-                [] => None,
+                [] | ["volumes"] => None,
                 [span] => Some(Millis::from_secs(span.strip_suffix('s')?.parse().ok()?)),
                 _ => return None,
             };
-            NodeRequest::Drain { within, reason: None }
+            NodeRequest::Drain { within, reason: None, moves_volumes: words == ["volumes"] }
         }
         "rm" => NodeRequest::Remove { force: words == ["by", "force"] },
         "label" => {

@@ -119,6 +119,9 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             *owner = Some(value.to_owned());
         }
         "client" => declaration.client_level = model::FeatureLevel(value.parse().ok()?),
+        "alias" => declaration.spec.aliases.extend([value.to_owned()]),
+        "domain" => template.domain_name = Some(value.to_owned()),
+        "hostname" => template.hostname = Some(value.to_owned()),
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),
         "prefer-local" => declaration.spec.prefer_local = value.parse().ok()?,

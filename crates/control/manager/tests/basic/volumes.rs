@@ -308,6 +308,17 @@ fn runs_on_a_drained_source_again_after_a_failed_move_and_then_tries_another_nod
 }
 
 #[test]
+fn a_drain_moves_used_and_unused_volumes_without_on_drain_only_if_it_is_asked_to() {
+    for preparation in ["tick", "delete # db"] {
+        let mut test = Test::new("");
+        test.run(&format!("{preparation}; cordon # n3; drain # n1"));
+        assert_eq!(test.volume().current.node, NodeId(1));
+        test.run("drain # n1 volumes");
+        assert_eq!(test.volume().current.node, NodeId(2));
+    }
+}
+
+#[test]
 fn a_drain_never_advises_the_move_that_it_makes_itself() {
     let mut test = Test::new("drain=move");
     test.script.line("drain #900 n1", "drain");

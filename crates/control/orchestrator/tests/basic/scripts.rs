@@ -182,10 +182,12 @@ impl Script {
                 }
             }
             ["node", node, status] => self.node(node, status, place),
-            ["drain", node] => self.decide(node, NodeChange::Drain { deadline: None, reason: None }),
+            ["drain", node] => {
+                self.decide(node, NodeChange::Drain { deadline: None, reason: None, moves_volumes: false })
+            }
             ["drain", node, deadline] => {
                 let deadline = Some(self.cluster.now + read::millis(deadline));
-                self.decide(node, NodeChange::Drain { deadline, reason: None });
+                self.decide(node, NodeChange::Drain { deadline, reason: None, moves_volumes: false });
             }
             ["uncordon", node] => self.decide(node, NodeChange::Uncordon),
             ["label", node, label] => {

@@ -205,7 +205,7 @@ impl World {
         let node = self.any_node();
         let disk = || "disk".to_owned();
         let change = match self.below(6) {
-            0 => NodeChange::Drain { deadline: None, reason: None },
+            0 => NodeChange::Drain { deadline: None, reason: None, moves_volumes: false },
             1 => NodeChange::Uncordon,
             2 => NodeChange::Label { set: [(disk(), "ssd".to_owned())].into(), unset: [].into() },
             3 => NodeChange::Label { set: [].into(), unset: [disk()].into() },

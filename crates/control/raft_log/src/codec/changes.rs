@@ -25,6 +25,7 @@ table::oneofs! {
         Drain {
             deadline as deadline_unix_ms: optional_newtype(Timestamp),
             reason: same,
+            moves_volumes: same,
         } => Drain(node_change::Drain),
         Label { set: same, unset: each(same) } => Label(node_change::Label),
         Ssh { address: same } => Ssh(node_change::Ssh),

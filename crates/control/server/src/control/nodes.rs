@@ -73,9 +73,11 @@ fn read(change: Change) -> Result<NodeRequest, Status> {
     Ok(match change {
         Change::Cordon(cordon) => NodeRequest::Cordon { reason: check_reason(cordon.reason)? },
         Change::Uncordon(_) => NodeRequest::Uncordon,
-        Change::Drain(drain) => {
-            NodeRequest::Drain { within: drain.within_ms.map(Millis), reason: check_reason(drain.reason)? }
-        }
+        Change::Drain(drain) => NodeRequest::Drain {
+            within: drain.within_ms.map(Millis),
+            reason: check_reason(drain.reason)?,
+            moves_volumes: drain.moves_volumes,
+        },
         Change::Remove(remove) => NodeRequest::Remove { force: remove.force },
         Change::SshAddress(address) => match dial::ssh::parse(&address) {
             Some(_) => NodeRequest::Ssh { address },

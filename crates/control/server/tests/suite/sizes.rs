@@ -64,7 +64,7 @@ async fn refuses_long_reasons_and_too_many_labels() {
         (0..65).map(|number| (format!("label-{number}"), "yes".to_owned())).collect();
     let changes = [
         (Change::Cordon(Cordon { reason: reason.clone() }), "at most 1024 are allowed"),
-        (Change::Drain(Drain { within_ms: None, reason }), "at most 1024 are allowed"),
+        (Change::Drain(Drain { within_ms: None, reason, moves_volumes: false }), "at most 1024 are allowed"),
         (
             Change::Label(Label { set: set.into_iter().collect(), unset: Vec::new() }),
             "at most 64 are allowed",

@@ -335,6 +335,7 @@ fn template() -> BoxedStrategy<ReplicaTemplate> {
                     extra_hosts: extra_hosts.clone(),
                     dns_servers: dns_servers.clone(),
                     hostname: hostname.clone(),
+                    domain_name: hostname.clone(),
                     sysctls: sysctls.clone(),
                     host_network,
                     restart,

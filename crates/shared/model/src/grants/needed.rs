@@ -173,6 +173,7 @@ impl ReplicaTemplate {
             extra_hosts,
             dns_servers,
             hostname: _,
+            domain_name: _,
             sysctls,
             host_network,
             restart: RestartPolicy { when: _, backoff: Backoff { base: _, max: _, reset_after: _ } },

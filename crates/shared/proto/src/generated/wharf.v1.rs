@@ -365,6 +365,9 @@ pub struct ReplicaTemplate {
     /// Whether the containers are in the network namespace of the host.
     #[prost(bool, tag = "15")]
     pub host_network: bool,
+    /// The domain that follows the host name in the full name.
+    #[prost(string, optional, tag = "16")]
+    pub domain_name: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {
@@ -2256,6 +2259,9 @@ pub mod node {
         pub deadline_unix_ms: ::core::option::Option<u64>,
         #[prost(string, optional, tag = "3")]
         pub reason: ::core::option::Option<::prost::alloc::string::String>,
+        /// Whether volumes also move without `onDrain: move`.
+        #[prost(bool, tag = "4")]
+        pub moves_volumes: bool,
     }
     /// Absent if the node is schedulable.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
@@ -4034,7 +4040,7 @@ pub struct VolumeStatus {
     /// Why no replica may use the volume, with advice; absent if its data is certain.
     #[prost(string, optional, tag = "7")]
     pub conflict: ::core::option::Option<::prost::alloc::string::String>,
-    /// Its node is drained, and its service has `onDrain: move`.
+    /// Its node is drained, and the drain or its service asks for the move.
     #[prost(bool, tag = "8")]
     pub is_moved_by_drain: bool,
     /// The name of a service that mounts the volume, even if it has no replica in this slot.
@@ -7444,6 +7450,9 @@ pub mod node_change {
         pub deadline_unix_ms: ::core::option::Option<u64>,
         #[prost(string, optional, tag = "2")]
         pub reason: ::core::option::Option<::prost::alloc::string::String>,
+        /// Whether volumes also move without `onDrain: move`.
+        #[prost(bool, tag = "3")]
+        pub moves_volumes: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Label {
@@ -9617,6 +9626,9 @@ pub mod change_node_request {
         pub within_ms: ::core::option::Option<u64>,
         #[prost(string, optional, tag = "2")]
         pub reason: ::core::option::Option<::prost::alloc::string::String>,
+        /// Whether volumes also move without `onDrain: move`.
+        #[prost(bool, tag = "3")]
+        pub moves_volumes: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Label {

@@ -137,13 +137,13 @@ fn apply_change(node: &mut Node, change: NodeChange, at: Timestamp) -> Option<St
             node.scheduling = Scheduling::Open;
             Some("uncordoned".to_owned())
         }
-        NodeChange::Drain { deadline, reason } => {
+        NodeChange::Drain { deadline, reason, moves_volumes } => {
             let since = match node.scheduling {
                 Scheduling::Draining { since, .. } => since,
                 Scheduling::Open | Scheduling::Cordoned { .. } => at,
             };
             let words = format!("is being drained{}", because(&reason));
-            node.scheduling = Scheduling::Draining { since, deadline, reason };
+            node.scheduling = Scheduling::Draining { since, deadline, reason, moves_volumes };
             Some(words)
         }
         NodeChange::Label { set, unset } => Some(relabel(node, set, unset)),

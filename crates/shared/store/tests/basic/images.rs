@@ -216,7 +216,8 @@ fn keeps_two_copies_of_the_images_of_revisions() {
     cluster.observed.set_level(keepers[0], FeatureLevel::PUSHED_IMAGES);
 
     // A holder is drained, so its copy no longer counts.
-    let (node, drain) = (keepers[0], NodeChange::Drain { deadline: None, reason: None });
+    let (node, drain) =
+        (keepers[0], NodeChange::Drain { deadline: None, reason: None, moves_volumes: false });
     cluster.state.say(Command::Node { node, change: drain, at: Timestamp(2) }).unwrap();
     assert_eq!((1..=3).map(NodeId).filter(|node| cluster.keeps(*node, &image)).count(), 2);
     assert!(!cluster.keeps(node, &image));

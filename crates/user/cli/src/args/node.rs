@@ -100,6 +100,9 @@ pub struct Drain {
     /// Reason, shown to other administrators; at most 1024 characters
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
+    /// Also move the volumes of services without `onDrain: move`; folders of the host stay
+    #[arg(long)]
+    pub move_volumes: bool,
     /// Wait until the nodes are empty
     #[arg(long)]
     pub wait: bool,

@@ -79,7 +79,7 @@ fn conditions(found: &NodeView) -> Vec<Condition> {
         Scheduling::Cordoned { since, reason } => {
             Some(Condition::State { r#type, since: Some(Time(since)), reason })
         }
-        Scheduling::Draining { since, deadline, reason } => {
+        Scheduling::Draining { since, deadline, reason, .. } => {
             Some(Condition::Drain { r#type, since: Time(since), reason, deadline: deadline.map(Time) })
         }
     };

@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 
 use super::draft::Draft;
 use super::field::Field;
-use super::workloads::{Workload, Workloads};
+use super::workloads::{Mode, Workload, Workloads};
 use super::{Context, names};
 
 /// As in resolv.conf(5).
@@ -164,7 +164,14 @@ pub(super) fn settings<'a>(context: &Context<'a>, workload: &Workload<'a>, spec:
             format!("the host name is `{}-1` and so on, because `{name}` is no valid name", workload.name),
             "programs find their node and slot in the variables `WHARF_NODE` and `WHARF_SLOT`",
         ),
-        Some((field, name)) => spec.set("hostname", name, field),
+        Some((field, name)) => {
+            spec.set("hostname", name, field);
+            // The new revision of a job that an earlier version has deployed would run again.
+            let domain = service.word("domainname").filter(|_| workload.mode != Mode::Job);
+            if let Some((field, domain)) = domain.filter(|(_, domain)| is_host_name(domain)) {
+                spec.set("domainName", domain, field);
+            }
+        }
         None => {}
     }
 }

@@ -79,7 +79,7 @@ fn options(input: &Input, arguments: &mut Vec<String>) -> Result<Drain, String> 
         .extend(minutes.into_iter().flat_map(|minutes| ["--deadline".to_owned(), format!("{minutes}m")]));
     // As one word, because the reason can begin with a hyphen.
     arguments.extend(reason.iter().map(|reason| format!("--reason={reason}")));
-    Ok(Drain { within_ms: minutes.map(|minutes| u64::from(minutes) * 60_000), reason })
+    Ok(Drain { within_ms: minutes.map(|minutes| u64::from(minutes) * 60_000), reason, moves_volumes: false })
 }
 
 fn controls(input: &Input) -> Markup {

@@ -148,7 +148,7 @@ fn a_drain_lets_an_attempt_run_until_its_deadline() {
     let id = work.start();
     let node = work.cluster.state.replica(id).unwrap().node.unwrap();
     let deadline = Some(work.cluster.now + model::Millis::from_secs(60));
-    work.cluster.decide(node, NodeChange::Drain { deadline, reason: None });
+    work.cluster.decide(node, NodeChange::Drain { deadline, reason: None, moves_volumes: false });
     assert_eq!((work.settle().wake_at, work.attempts()), (deadline, vec![id]));
     work.advance(60);
     assert_eq!(work.attempts(), []);

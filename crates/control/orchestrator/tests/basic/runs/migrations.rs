@@ -88,7 +88,8 @@ fn scaling_a_restart_a_drain_and_an_undo_run_no_command() {
     restarted.template.restart_nonce = 9;
     web.apply(restarted);
     assert_eq!(revisions(&web), [3, 3]);
-    web.cluster.decide(model::NodeId(1), NodeChange::Drain { deadline: None, reason: None });
+    web.cluster
+        .decide(model::NodeId(1), NodeChange::Drain { deadline: None, reason: None, moves_volumes: false });
     web.cluster
         .commit(Command::Undo { service: key, to: RevisionNumber(1), author: None, at, skips_run: false })
         .unwrap();

@@ -135,8 +135,11 @@ fn node_change() -> impl Strategy<Value = NodeChange> {
         Just(NodeChange::Up),
         option::of(text()).prop_map(|reason| NodeChange::Cordon { reason }),
         Just(NodeChange::Uncordon),
-        (option::of(time()), option::of(text()))
-            .prop_map(|(deadline, reason)| NodeChange::Drain { deadline, reason }),
+        (option::of(time()), option::of(text())).prop_map(|(deadline, reason)| NodeChange::Drain {
+            moves_volumes: deadline.is_some(),
+            deadline,
+            reason
+        }),
         (map(), btree_set("[a-z]{1,3}", 0..3)).prop_map(|(set, unset)| NodeChange::Label { set, unset }),
         text().prop_map(|address| NodeChange::Ssh { address }),
         any::<bool>().prop_map(|force| NodeChange::Remove { force }),

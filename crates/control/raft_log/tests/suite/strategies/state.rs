@@ -299,8 +299,9 @@ fn scheduling() -> impl Strategy<Value = Scheduling> {
     prop_oneof![
         Just(Scheduling::Open),
         (time(), option::of(text())).prop_map(|(since, reason)| Scheduling::Cordoned { since, reason }),
-        (time(), option::of(time()), option::of(text()))
-            .prop_map(|(since, deadline, reason)| Scheduling::Draining { since, deadline, reason }),
+        (time(), option::of(time()), option::of(text())).prop_map(|(since, deadline, reason)| {
+            Scheduling::Draining { moves_volumes: deadline.is_some(), since, deadline, reason }
+        }),
     ]
 }
 

@@ -33,6 +33,7 @@ impl Host {
         let dir = self.etc_dir(assignment.replica);
         make_dir(&dir)?;
         let name = crate::host::networking::host_network::with_host_name(assignment).hostname();
+        let names = host_names(&name, assignment.template.domain_name.as_deref());
         // With `hostNetwork`, the sandbox only forwards queries, so that the resolver sees the replica's address.
         let (address, resolver) = match assignment.template.host_network {
             true => (self.address(), address),
@@ -49,7 +50,7 @@ impl Host {
         for (path, text, needs) in [
             (
                 &files.hosts,
-                hosts(address, &name, &assignment.template.extra_hosts, self.subnet.gateway()),
+                hosts(address, &names, &assignment.template.extra_hosts, self.subnet.gateway()),
                 Some(address.to_string()),
             ),
             (&files.hostname, format!("{name}\n"), None),
@@ -83,15 +84,20 @@ fn write(path: &Path, text: &str, users: &UserMapping) -> Result<(), HostError> 
     written.map_err(|source| HostError::Write { path: path.to_owned(), source })
 }
 
-fn hosts(address: Ipv4Addr, name: &str, extra: &BTreeMap<String, HostAddress>, gateway: Ipv4Addr) -> String {
+/// Returns the names of the replica's address. Programs find the full name through the short one, as `hostname -f` does.
+fn host_names(name: &str, domain: Option<&str>) -> String {
+    let full = domain.map(|domain| format!("{name}.{domain} ")).unwrap_or_default();
+    let short = name.split_once('.').map(|(short, _)| format!(" {short}")).unwrap_or_default();
+    format!("{full}{name}{short}")
+}
+
+fn hosts(address: Ipv4Addr, names: &str, extra: &BTreeMap<String, HostAddress>, gateway: Ipv4Addr) -> String {
     let line = |(name, address): (&String, &HostAddress)| match address {
         HostAddress::Fixed(address) => format!("{address}\t{name}\n"),
         HostAddress::Gateway => format!("{gateway}\t{name}\n"),
     };
     let extra: String = extra.iter().map(line).collect();
-    // Programs find the full name through the short one, as `hostname -f` does.
-    let short = name.split_once('.').map(|(short, _)| format!(" {short}")).unwrap_or_default();
-    format!("{STANDARD_HOSTS}{address}\t{name}{short}\n{extra}")
+    format!("{STANDARD_HOSTS}{address}\t{names}\n{extra}")
 }
 
 /// Returns the file for a replica. Its only resolver is that of the node, which forwards other names to the resolvers

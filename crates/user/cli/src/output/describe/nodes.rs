@@ -30,7 +30,7 @@ fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
     let (since, deadline, reason) = match &found.node.scheduling {
         Scheduling::Open => return,
         Scheduling::Cordoned { since, reason } => (since, &None, reason),
-        Scheduling::Draining { since, deadline, reason } => (since, deadline, reason),
+        Scheduling::Draining { since, deadline, reason, .. } => (since, deadline, reason),
     };
     let by = deadline.map(|at| format!(", deadline {}", clock.time(at))).unwrap_or_default();
     let (word, reason) = (display::scheduling(found).unwrap_or_default(), because(reason.as_deref()));

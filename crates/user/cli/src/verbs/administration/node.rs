@@ -2,7 +2,7 @@
 
 use client::{
     Client,
-    levels::unsupported,
+    levels::{require_level, unsupported},
     nodes,
     query::{self, StatusQuery},
     status::{ClusterStatus, NodeView},
@@ -106,9 +106,12 @@ async fn remove(
 }
 
 pub(crate) async fn drain(client: &mut Client, drain: args::Drain) -> Result<Code, Failure> {
-    let args::Drain { nodes, deadline, reason, wait, timeout, .. } = drain;
+    let args::Drain { nodes, deadline, reason, move_volumes, wait, timeout, .. } = drain;
+    if move_volumes {
+        require_level(client, model::FeatureLevel::MOVING_DRAINS, "--move-volumes").await?;
+    }
     let within_ms = deadline.map(|deadline| deadline.as_millis() as u64);
-    let change = Change::Drain(Drain { within_ms, reason });
+    let change = Change::Drain(Drain { within_ms, reason, moves_volumes: move_volumes });
     for node in &nodes {
         let name = change_node(client, node, change.clone()).await?;
         say(format_args!("node {name} is being drained"));

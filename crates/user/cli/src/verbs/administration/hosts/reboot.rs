@@ -178,7 +178,14 @@ impl Run<'_> {
             }
             if !matches!(scheduling, Scheduling::Draining { .. }) {
                 self.cluster
-                    .change(node, Change::Drain(Drain { within_ms: None, reason: Some(REASON.to_owned()) }))
+                    .change(
+                        node,
+                        Change::Drain(Drain {
+                            within_ms: None,
+                            reason: Some(REASON.to_owned()),
+                            moves_volumes: false,
+                        }),
+                    )
                     .await?;
             }
         }

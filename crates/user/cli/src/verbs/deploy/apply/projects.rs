@@ -252,6 +252,9 @@ async fn adapt(
         if level < FeatureLevel::COMPOSE_SEMANTICS {
             warnings.extend(older_servers::omit_container_settings(input));
         }
+        if level < FeatureLevel::DOMAIN_NAMES {
+            input.translated_mut().for_each(|(_, service)| service.spec.template.domain_name = None);
+        }
         warnings.extend(earlier_routes::adapt(input, &deployed, level)?);
     }
     sharing::keep_shared(input, &deployed);

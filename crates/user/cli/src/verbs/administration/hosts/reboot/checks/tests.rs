@@ -10,8 +10,12 @@ const THERE: NodeId = NodeId(8);
 /// Returns a cluster in which this command drains [`HERE`], and `shop/web` has a ready replica on each of these nodes.
 fn cluster(nodes: &[NodeId]) -> ClusterStatus {
     let mut status = fixtures::answer();
-    status.nodes[0].node.scheduling =
-        Scheduling::Draining { since: status.now, deadline: None, reason: Some(REASON.to_owned()) };
+    status.nodes[0].node.scheduling = Scheduling::Draining {
+        since: status.now,
+        deadline: None,
+        reason: Some(REASON.to_owned()),
+        moves_volumes: false,
+    };
     let web = &mut status.services[0];
     let replica = |(slot, node): (u32, &NodeId)| {
         let mut view = web.replicas[0].clone();
