@@ -50,6 +50,38 @@ fn exec_has_the_input_the_whole_output_and_the_lifetime_of_docker() {
 }
 
 #[test]
+fn cp_repairs_stopped_and_crashing_containers_and_follows_links_only_inside_them() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  app:
+    <<: *brief
+    command: sh -c 'busybox grep bad /data/mode || exec sleep 999; exit 1'
+    restart: always
+    container_name: shop_mail
+    hostname: mail
+    domainname: example.test
+    volumes: ['data:/data']
+volumes: {data: }",
+    );
+    shop.ok("echo bad >bad; echo good >good; echo host >/srv/of-host; wharf compose up -d");
+    assert_eq!(shop.ok("wharf exec shop_mail -- busybox hostname -f"), "mail.example.test\n");
+    shop.ok("wharf compose exec shop_mail sh -c 'mkdir -p /srv; echo own >/srv/own; busybox ln -s /srv /data/link'");
+
+    shop.ok("wharf compose stop shop_mail; wharf cp shop_mail:/data/link/own own");
+    shop.says("wharf compose cp app:/data/link/of-host .", 1, &["No such file"]);
+    shop.ok("wharf compose cp own app:/data/link/new; test ! -e /srv/new");
+    shop.says("wharf compose exec app true", 1, &["stopped"]);
+
+    shop.ok("wharf compose cp bad app:/data/mode; wharf compose start || true");
+    shop.wait_for("wharf compose ps --services --status restarting", "app");
+    shop.ok("wharf compose cp good app:/data/mode");
+    shop.wait_for("wharf compose exec app cat /data/mode /srv/new | xargs", "good own");
+    hosts.end();
+}
+
+#[test]
 fn run_has_the_present_files_and_the_access_of_its_service_and_leaves_that_alone() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));

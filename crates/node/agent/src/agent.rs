@@ -9,6 +9,7 @@ mod counting;
 mod execute;
 mod journal;
 mod replica_workers;
+mod stand_ins;
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -407,6 +408,7 @@ impl Agent {
                     self.handle(Event::Attached { replica });
                 }
             }
+            LoopEvent::OpenFiles(request) => self.open_files(request),
             LoopEvent::FetchImage { wanted, done } => self.workers.fetch_image(wanted, done),
             LoopEvent::VolumesReported(report) => {
                 self.send_to_server(ToServer::Message(AgentMessage::Volumes(report)))

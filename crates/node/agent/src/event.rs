@@ -1,9 +1,9 @@
 //! The events of the agent's event loop.
 
-use agent_core::{Event, Overview};
-use model::{Observed, ProxyReport, ReplicaId, VolumeReport};
+use agent_core::{ContainerId, Event, Overview};
+use model::{Name, Observed, ProxyReport, ReplicaId, VolumeReport};
 use proto::v1::ProxyStatus;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{state::ledger::LedgerError, wanted_image::WantedImage};
 
@@ -30,6 +30,7 @@ pub(crate) enum LoopEvent {
         replica: ReplicaId,
         answer: oneshot::Sender<Result<(), String>>,
     },
+    OpenFiles(FilesRequest),
     /// Requests an image that no replica on this node needs yet.
     FetchImage {
         wanted: WantedImage,
@@ -50,6 +51,23 @@ pub(crate) enum LoopEvent {
     CollectGarbage,
     /// The host has lost IPv6. The agent ends, because it chooses the versions of IP when it starts.
     Ipv6Disabled,
+}
+
+/// The request of a copy for the files of a container.
+#[derive(Debug)]
+pub(crate) struct FilesRequest {
+    pub(crate) replica: ReplicaId,
+    pub(crate) container: Name,
+    /// Gets `None` if the request has to be repeated.
+    pub(crate) answer: oneshot::Sender<Result<Option<OpenFiles>, String>>,
+}
+
+/// A running container with the requested files.
+#[derive(Debug)]
+pub(crate) struct OpenFiles {
+    pub(crate) id: ContainerId,
+    /// Keeps a stand-in running.
+    pub(crate) _stand_in: Option<watch::Receiver<()>>,
 }
 
 /// Sends events to the event loop. Sending fails only while the agent ends.

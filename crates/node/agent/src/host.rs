@@ -57,6 +57,7 @@ use crate::{
 };
 pub use error::HostError;
 pub(crate) use lifecycle::exits::{exit_of, unknown_exit};
+pub(crate) use lifecycle::run::KEPT_ATTEMPT;
 use networking::{tunnel_keys::TunnelKeys, zone::Names};
 use puller::Puller;
 pub(crate) use usage::Meter;

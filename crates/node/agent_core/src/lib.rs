@@ -27,6 +27,7 @@ mod callers;
 mod container;
 mod dispatch;
 mod endpoints;
+mod file_access;
 mod health;
 mod hooks;
 mod instructions;
@@ -59,6 +60,7 @@ pub use event::{
     ActionError, ContainerStatus, Event, Fault, Inventory, Ports, Prepared, ProbeFailure, ProbeKind,
     ShutdownReason, Started,
 };
+pub use file_access::FileAccess;
 pub use id::{ContainerId, ContainerIdError};
 pub use observe::Overview;
 pub use published::Published;

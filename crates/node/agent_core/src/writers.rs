@@ -24,20 +24,25 @@ impl Core {
     /// Returns a writer that a replica has to wait for. `None` also if the replica has no container to start.
     pub(super) fn other_writer(&self, id: ReplicaId) -> Option<OtherWriter> {
         let replica = self.replicas.get(&id).filter(|replica| replica.wants_to_write())?;
+        let known = self.volume_in_use(replica).map(|(id, volume)| OtherWriter::Replica { id, volume });
+        let unknown = || self.orphans.running().find(|orphan| !self.replicas.contains_key(orphan));
+        known.or_else(|| unknown().map(|id| OtherWriter::Unknown { id }))
+    }
+
+    /// Returns another replica that keeps this one from using a volume, and that volume.
+    pub(super) fn volume_in_use(&self, replica: &Replica) -> Option<(ReplicaId, Name)> {
         // Older agents let several replicas enter the phase. These wait only for each other's containers.
         let has_entered = replica.record.phase == Phase::Running;
         let holds_volumes = |other: &Replica| {
             let is_between_containers = other.record.phase == Phase::Running && !has_entered;
             is_between_containers || other.has_processes() || self.orphans.has_containers(other.id())
         };
-        let mut others = self.replicas.values().filter(|other| other.id() != id);
-        let known = others.find_map(|other| {
+        let mut others = self.replicas.values().filter(|other| other.id() != replica.id());
+        others.find_map(|other| {
             let contested = holds_volumes(other).then(|| contested_volume(replica, &other.record.assignment));
             let volume = contested.flatten().or_else(|| inherited_volume(replica, other))?;
-            Some(OtherWriter::Replica { id: other.id(), volume })
-        });
-        let unknown = || self.orphans.running().find(|orphan| !self.replicas.contains_key(orphan));
-        known.or_else(|| unknown().map(|id| OtherWriter::Unknown { id }))
+            Some((other.id(), volume))
+        })
     }
 }
 

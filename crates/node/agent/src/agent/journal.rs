@@ -101,6 +101,11 @@ impl Journal {
         self.queue.drain(..done).map(|(_, deferred)| deferred).collect()
     }
 
+    /// Whether entries wait for their release.
+    pub(crate) fn has_entries(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
     /// Whether there are changes that no entry waits for.
     pub(crate) fn has_lazy(&self) -> bool {
         !self.lazy.is_empty()

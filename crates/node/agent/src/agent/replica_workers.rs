@@ -15,9 +15,10 @@ use tokio::{
     task::JoinSet,
 };
 
+use super::stand_ins::StandIns;
 use crate::{
     containers::{hooks, ipv6, monitor, ports, probe, stop},
-    event::{EventSender, LoopEvent},
+    event::{EventSender, FilesRequest, LoopEvent},
     fault::node_error,
     host::Host,
     images::{copy::Copier, fetch::Fetcher},
@@ -34,7 +35,13 @@ const MAX_CONCURRENT_REMOVALS: usize = 8;
 #[derive(Debug)]
 pub(crate) struct ReplicaWorkers {
     context: WorkerContext,
-    workers: HashMap<ReplicaId, mpsc::UnboundedSender<Action>>,
+    workers: HashMap<ReplicaId, mpsc::UnboundedSender<Work>>,
+}
+
+#[derive(Debug)]
+enum Work {
+    Action(Box<Action>),
+    StandIn(FilesRequest, Box<Assignment>, Ipv4Addr),
 }
 
 /// Shared by all workers.
@@ -64,13 +71,26 @@ impl ReplicaWorkers {
     }
 
     pub(crate) fn send(&mut self, replica: ReplicaId, action: Action) {
+        self.queue(replica, Work::Action(Box::new(action)));
+    }
+
+    pub(crate) fn open_stand_in(
+        &mut self,
+        request: FilesRequest,
+        assignment: Box<Assignment>,
+        address: Ipv4Addr,
+    ) {
+        self.queue(request.replica, Work::StandIn(request, assignment, address));
+    }
+
+    fn queue(&mut self, replica: ReplicaId, work: Work) {
         let worker = self.workers.entry(replica).or_insert_with(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
             tokio::spawn(self.context.clone().run(receiver));
             sender
         });
         // A worker runs until its sender is dropped.
-        let _ = worker.send(action);
+        let _ = worker.send(work);
     }
 
     /// Waits until all preparations and starts that are queued now have begun and a further one could.
@@ -112,12 +132,34 @@ impl ReplicaWorkers {
 }
 
 impl WorkerContext {
-    async fn run(self, mut actions: mpsc::UnboundedReceiver<Action>) {
+    async fn run(self, mut queue: mpsc::UnboundedReceiver<Work>) {
         let mut discards = JoinSet::new();
-        while let Some(action) = actions.recv().await {
+        let mut stand_ins = StandIns::default();
+        // The futures are boxed, so that a waiting worker is small.
+        loop {
+            let work = tokio::select! {
+                work = queue.recv() => work,
+                () = stand_ins.unused() => {
+                    Box::pin(stand_ins.close(&self.host)).await;
+                    continue;
+                }
+            };
             while discards.try_join_next().is_some() {}
-            // Boxed, so that a waiting worker is small.
-            Box::pin(self.execute(action, &mut discards)).await;
+            match work {
+                Some(Work::Action(action)) => {
+                    if matches!(*action, Action::StartContainer { .. } | Action::Clean { .. }) {
+                        Box::pin(stand_ins.close(&self.host)).await;
+                    }
+                    Box::pin(self.execute(*action, &mut discards)).await;
+                }
+                Some(Work::StandIn(request, assignment, address)) => {
+                    let opened =
+                        Box::pin(stand_ins.open(&self.host, request.container, assignment, address)).await;
+                    // The receiver may be gone.
+                    let _ = request.answer.send(opened.map(Some));
+                }
+                None => return,
+            }
         }
     }
 

@@ -10,4 +10,5 @@ mod mount_errors;
 mod prepare;
 mod recover;
 pub(super) mod restriction;
-mod run;
+pub(super) mod run;
+mod stand_in;

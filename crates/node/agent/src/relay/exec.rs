@@ -19,7 +19,7 @@ use runtime::{Exec, ExecStatus, ExecStdio, TerminalSize};
 use supervision::contain;
 use tokio::{
     io::{Interest, unix::AsyncFd},
-    sync::{mpsc, watch},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::sleep,
 };
@@ -28,7 +28,7 @@ use super::{RelayStream, StreamError, attach::Attachment};
 use crate::{
     async_fd,
     containers::exec::{self, Command, NotStarted},
-    event::EventSender,
+    event::{EventSender, FilesRequest, LoopEvent, OpenFiles},
     host::Host,
     tasks::spawn_contained,
     volumes::provisional,
@@ -59,14 +59,17 @@ pub(super) async fn serve(
     let (start, settings) = request.into_parts().ok_or_else(no_command)?;
     let container = container_name(&start)?;
     let mut attachment = if start.attach { Some(Attachment::claim(replica, events).await?) } else { None };
-    let id = running(host, replica, container.clone()).await?;
+    let target = match settings.file_operation {
+        Some(_) => open_files(replica, &container, events).await?,
+        None => OpenFiles { id: running(host, replica, container.clone()).await?, _stand_in: None },
+    };
     let started = started(host, replica, &container);
     let lifetime = settings.lifetime();
     if lifetime == Lifetime::Staged {
         stream.send(output(Output::Started(started.clone()))).await?;
         stream.receive().await?;
     }
-    let (mut command, pipes) = match begin(host, &id, &start, settings).await {
+    let (mut command, pipes) = match begin(host, &target.id, &start, settings).await {
         Ok(started_command) => started_command,
         Err(NotStarted { error, code }) => {
             if let Some(mut attachment) = attachment {
@@ -118,6 +121,28 @@ pub(super) async fn running(
     container: Name,
 ) -> Result<ContainerId, StreamError> {
     host.blocking(move |host| host.running(replica, &container)).await?.map_err(StreamError::Failed)
+}
+
+/// Finds the container of a copy, or its stand-in. Waits while the container starts.
+async fn open_files(
+    replica: ReplicaId,
+    container: &Name,
+    events: &EventSender,
+) -> Result<OpenFiles, StreamError> {
+    const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+    const MAX_ATTEMPTS: u32 = 600;
+    for _ in 0..MAX_ATTEMPTS {
+        let (answer, answered) = oneshot::channel();
+        // If this fails, `answer` is dropped.
+        let _ =
+            events.send(LoopEvent::OpenFiles(FilesRequest { replica, container: container.clone(), answer }));
+        let answer = answered.await.unwrap_or_else(|_| Err("the agent of the node ends".to_owned()));
+        match answer.map_err(StreamError::Failed)? {
+            Some(files) => return Ok(files),
+            None => sleep(RETRY_INTERVAL).await,
+        }
+    }
+    Err(StreamError::Failed(format!("container {container} is still starting; see `wharf describe`")))
 }
 
 /// Reports a failed start like a shell: with the reason on standard error and an exit code.

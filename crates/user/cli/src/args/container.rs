@@ -215,7 +215,7 @@ impl ForwardedPort {
   wharf cp site/ web.1:/usr/share/nginx   copy a folder into a replica
 
 Owners, permissions and times are kept; owners of local files only for root. Holes in sparse files are filled. As with `docker cp`, an existing folder as \
-the destination gets the copy inside it. The image needs no `tar`. A restart of the container removes the copied files, \
+the destination gets the copy inside it. The image needs no `tar`, and the container may be stopped. A restart of the container removes the copied files, \
 except in mounts.")]
 pub struct Cp {
     /// Local path, or TARGET:PATH

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use manager::{Request, RunRequest, View};
 use model::{
-    AccessRole, FeatureLevel, Millis, Name, NodeId, Phase, Replica, ReplicaId, ReplicaTemplate, RestartWhen,
-    RunNumber, ServiceKey,
+    AccessRole, Desired, FeatureLevel, Millis, Name, NodeId, Phase, Replica, ReplicaId, ReplicaTemplate,
+    RestartWhen, RunNumber, ServiceKey,
 };
 use proto::v1::{self, exec_settings::Lifetime, relay_frame::Frame};
 use store::TrustChange;
@@ -60,7 +60,9 @@ impl Control {
         chosen.check(&view)?;
         crate::control::grants::check(&view.state, &binding, |check| check.service(chosen.key()))?;
         let view = self.await_written_files(&chosen, view).await?;
-        let (replica, node) = self.select_replica(&chosen, &view)?;
+        let (replica, node) = self.select_replica(&chosen, &view).or_else(|refusal| {
+            is_copy(&first).then(|| select_stopped(&chosen, &view)).flatten().ok_or(refusal)
+        })?;
         let attached = view.state.replica(replica).and_then(|replica| replica.run).filter(|_| start.attach);
         let wanted = first.input.and_then(|first| v1::open::NodeExec::of(replica.0, first));
         let wanted = v1::open::NodeExec { needs_restriction, ..wanted.ok_or_else(no_start)? };
@@ -163,6 +165,22 @@ impl Control {
             }
         }
     }
+}
+
+fn is_copy(first: &v1::ExecInput) -> bool {
+    let Some(v1::exec_input::Input::StartWith(with)) = &first.input else { return false };
+    with.settings.as_ref().is_some_and(|settings| settings.file_operation.is_some())
+}
+
+/// Returns the first replica that has files, but no processes. Older agents refuse the copy themselves.
+fn select_stopped(chosen: &Chosen, view: &View) -> Option<(ReplicaId, NodeId)> {
+    chosen.existing(view).into_iter().find_map(|replica| {
+        let phase = view.observed.replica(replica.id)?.phase;
+        // The last pass of a move would miss the copied files.
+        let is_moving = view.state.transfer_for(replica).is_some_and(|transfer| transfer.is_switching());
+        (replica.desired == Desired::Running && phase != Phase::Running && !is_moving)
+            .then_some((replica.id, replica.node?))
+    })
 }
 
 /// Whether a replica is about to be replaced for written files, or to start for the first time.

@@ -6,7 +6,7 @@ use agent_core::{ContainerId, ContainerStatus, Inventory, Record};
 use model::{ReplicaId, Timestamp};
 use runtime::Status;
 
-use crate::host::{Host, HostError, exit_of, unknown_exit};
+use crate::host::{Host, HostError, KEPT_ATTEMPT, exit_of, unknown_exit};
 
 impl Host {
     /// Returns the inventory, and reserves the addresses that are in use.
@@ -78,6 +78,10 @@ impl Host {
                 tracing::warn!(id = %container.id, "ignoring a container that wharf did not create");
                 continue;
             };
+            if id.attempt == KEPT_ATTEMPT {
+                self.remove_stand_in(&id);
+                continue;
+            }
             let state = match container.status {
                 Status::Running { pid } => {
                     let pid = u32::try_from(pid).unwrap_or_default();

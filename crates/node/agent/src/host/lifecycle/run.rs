@@ -12,7 +12,7 @@ use crate::{
     compile::command_line,
     fault::{classify, classify_start, node_error},
     host::{
-        Host, Sandbox, Startable, make_dir,
+        CopyLock, Host, Sandbox, Startable, make_dir,
         paths::{granted_folders, host_paths},
         runtime_id,
         volumes::Moment,
@@ -22,10 +22,10 @@ use crate::{
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The attempt number of snapshots that hold files between two attempts. Real attempts count from 1.
-const KEPT_ATTEMPT: u32 = 0;
+pub(crate) const KEPT_ATTEMPT: u32 = 0;
 
 /// The size of a log file. Large enough to look back, and small enough that a container cannot fill the disk.
-const LOG_BYTES: u64 = 10 << 20;
+pub(super) const LOG_BYTES: u64 = 10 << 20;
 const LOG_FILES: u32 = 3;
 
 /// Whether the keepers kill the replica's containers when the lease expires.
@@ -45,14 +45,7 @@ impl Host {
         address: Ipv4Addr,
     ) -> Result<Started, ActionError> {
         let sandbox = self.startable(assignment, address)?;
-        let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
-        let notes = self.create_volumes(assignment, Moment::Start, image_of)?;
-        let _copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
-        if let Some(restriction) = &assignment.restriction {
-            self.restrict(id.replica, Some(restriction))?;
-            sandbox.check_users(Some(restriction))?;
-        }
-        self.prepare_mounts(assignment, address, &sandbox, notes)?;
+        let _copies = self.prepare_start(assignment, address, &sandbox)?;
         let startable = sandbox.container(&id.container).map_err(ActionError::of_replica)?;
         let spec = self.spec_for_start(&startable.spec, assignment, &id.container)?;
         let rid = runtime_id(id).map_err(|error| classify(&error))?;
@@ -117,6 +110,24 @@ impl Host {
         }
     }
 
+    /// Makes the volumes and mounts of a replica ready for a container. The locks must outlast its start.
+    pub(super) fn prepare_start(
+        &self,
+        assignment: &Assignment,
+        address: Ipv4Addr,
+        sandbox: &Sandbox,
+    ) -> Result<Vec<CopyLock<'_>>, ActionError> {
+        let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
+        let notes = self.create_volumes(assignment, Moment::Start, image_of)?;
+        let copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
+        if let Some(restriction) = &assignment.restriction {
+            self.restrict(assignment.replica, Some(restriction))?;
+            sandbox.check_users(Some(restriction))?;
+        }
+        self.prepare_mounts(assignment, address, sandbox, notes)?;
+        Ok(copies)
+    }
+
     /// Checks and completes the sources of a replica's mounts. Its volumes must be locked.
     fn prepare_mounts(
         &self,
@@ -161,7 +172,7 @@ impl Host {
         let all = self.runtime.list_where(|id| is_of(id.as_str(), replica)).map_err(|error| chain(&error))?;
         let running = all.iter().filter(|found| matches!(found.status, Status::Running { .. }));
         let mut ids = running.filter_map(|found| found.id.as_str().parse::<ContainerId>().ok());
-        ids.find(|id| id.container == *container)
+        ids.find(|id| id.container == *container && id.attempt != KEPT_ATTEMPT)
             .ok_or_else(|| format!("container {container} of {} is not running now", sandbox.label()))
     }
 

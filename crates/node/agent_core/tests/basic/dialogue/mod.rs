@@ -9,8 +9,8 @@ use std::{
 };
 
 use agent_core::{
-    Action, ActionError, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Prepared, ProbeKind,
-    Record, ShutdownReason, Started,
+    Action, ActionError, Change, ContainerId, ContainerStatus, Core, Event, FileAccess, Inventory, Prepared,
+    ProbeKind, Record, ShutdownReason, Started,
 };
 use model::{
     Assignment, Bytes, ContainerState, Desired, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, Exit,
@@ -144,6 +144,8 @@ impl Dialogue {
                 let written = Bytes(number(rest[1]) << 20);
                 self.send(Event::StorageMeasured { id: container(rest[0]), written })
             }
+            // files NUMBER CONTAINER
+            "files" => vec![short(&self.file_access(ReplicaId(number(rest[0])), rest[1]))],
             // attach NUMBER
             "attach" => {
                 let replica = ReplicaId(number(rest[0]));
@@ -290,6 +292,15 @@ impl Dialogue {
         let mut answer = self.send(Event::LedgerRestored(self.ledger.values().cloned().collect()));
         answer.extend(self.send(Event::HostInspected(there)));
         answer
+    }
+
+    fn file_access(&self, replica: ReplicaId, container: &str) -> String {
+        match self.core.file_access(self.now, replica, &container.parse().unwrap()) {
+            Ok(FileAccess::Running(id)) => format!("files in {id}"),
+            Ok(FileAccess::StandIn { .. }) => "files in a stand-in".to_owned(),
+            Ok(FileAccess::Unsettled) => "files later".to_owned(),
+            Err(reason) => format!("refused: {reason}"),
+        }
     }
 
     fn send(&mut self, event: Event) -> Vec<String> {

@@ -311,6 +311,11 @@ fn check(ended: &Ended, path: &str) -> Result<(), Failure> {
             .because(ended.reason());
             Err(failure.help("upgrade them; `wharf version` shows their versions"))
         }
+        // SIGKILL.
+        137 => Err(Failure::new(format!(
+            "the copy of {path} was interrupted, as by the end or the start of its container"
+        ))
+        .help("copy again; `wharf compose stop` keeps a crashing container stopped")),
         _ => Err(Failure::new(format!("cannot copy {path}")).because(ended.reason())),
     }
 }

@@ -20,10 +20,11 @@ pub(super) async fn cp(mut project: Project, args: grammar::Cp) -> Result<Code, 
         _ => return cp::run(&mut project.client, &project.global, args.paths).await,
     };
     let (target, sidecar) = project.resolve(args.index.of(grammar::read_slot(name).map_err(Failure::new)?));
-    let running = project.find(&target).into_iter().flat_map(|(found, _)| containers::of(found));
-    let mut slots = Vec::from_iter(
-        running.filter(|container| container.state == State::Running).map(|container| Some(container.slot)),
-    );
+    let mut all = project.find(&target).map(|(found, _)| containers::of(found)).unwrap_or_default();
+    all.retain(|container| container.replica.is_some_and(|replica| replica.observed.is_some()));
+    all.retain(|container| !matches!(container.state, State::Dead | State::Removing | State::Paused));
+    all.sort_by_key(|container| (!is_upload && container.state != State::Running, container.slot));
+    let mut slots = Vec::from_iter(all.iter().map(|container| Some(container.slot)));
     slots.dedup();
     slots.truncate(if is_upload { usize::MAX } else { 1 });
     if target.slot.is_some() || slots.is_empty() {
