@@ -1,5 +1,7 @@
 //! Decides what a name on the command line means if it has two meanings, by asking the cluster which object exists.
 
+use std::time::Duration;
+
 use client::{
     Client,
     query::{self, StatusQuery},
@@ -8,7 +10,8 @@ use client::{
     text::lines,
     value_sets::{self, Found},
 };
-use model::{Name, ServiceKey};
+use model::{Name, Service, ServiceKey};
+use tokio::time::timeout;
 
 use crate::{
     args::{
@@ -17,11 +20,42 @@ use crate::{
     },
     exit::Failure,
     output::eprint,
+    verbs::deploy::apply::origin::Origin,
 };
+
+/// The time after which a name is taken as it is, so that a command does not wait twice for a cluster without a leader.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Like [`settle_kind`], and replaces a `container_name` by its service, unless a service has that name.
+pub async fn settle(client: &mut Client, global: &Global, targets: impl IntoIterator<Item = &mut Target>) {
+    for target in targets {
+        settle_kind(client, [&mut *target]).await;
+        if let Some(service) = service_of_container(client, &target.key(&global.namespace)).await {
+            target.service = service;
+        }
+    }
+}
+
+/// Returns the only service with a `container_name`. Errors are left to the command itself.
+async fn service_of_container(client: &mut Client, key: &ServiceKey) -> Option<Name> {
+    let named = timeout(LOOKUP_TIMEOUT, query::status(client, StatusQuery::named([key]))).await.ok()?.ok()?;
+    if !named.services.is_empty() {
+        return None;
+    }
+    let all = query::status(client, StatusQuery::namespace(&key.namespace)).await.ok()?.services;
+    let mut owners = all.iter().filter(|found| container_name(&found.service).as_ref() == Some(&key.name));
+    owners.next().filter(|_| owners.next().is_none()).map(|found| found.service.key.name.clone())
+}
+
+/// Returns the `container_name` of a service from a Compose file, spelled like the names of services.
+pub fn container_name(service: &Service) -> Option<Name> {
+    let origin = Origin::of(service).filter(|_| service.run_of().is_none())?;
+    compose::service_name(&origin.container_name?)
+}
 
 /// Decides which service `deploy/web` is: `web` in the namespace `deploy` if it exists, or else the service that kubectl
 /// calls a deployment. All other names remain as they are.
-pub async fn settle(client: &mut Client, targets: impl IntoIterator<Item = &mut Target>) {
+pub async fn settle_kind(client: &mut Client, targets: impl IntoIterator<Item = &mut Target>) {
     for target in targets {
         let Some(namespace) = target.namespace.clone().filter(|_| target.may_be_kind) else { continue };
         let key = ServiceKey { namespace, name: target.service.clone() };
@@ -37,7 +71,7 @@ pub async fn settle(client: &mut Client, targets: impl IntoIterator<Item = &mut 
 /// Returns the key of the service that a target means.
 pub async fn key(client: &mut Client, global: &Global, target: &Target) -> ServiceKey {
     let mut target = target.clone();
-    settle(client, [&mut target]).await;
+    settle(client, global, [&mut target]).await;
     target.key(&global.namespace)
 }
 

@@ -138,9 +138,13 @@ pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
     let all = status(client, StatusQuery::all()).await.map(|answer| answer.services).unwrap_or_default();
     let known: Vec<ServiceKey> = all.iter().map(|found| found.service.key.clone()).collect();
     let error = no_such_service(key, &known);
-    let mut neighbours =
-        all.iter().map(|found| &found.service).filter(|it| it.key.namespace == key.namespace);
-    let Some(owner) = neighbours.find(|service| has_member(&service.spec, &key.name)) else { return error };
+    let is_elsewhere = known.iter().any(|other| other.name == key.name);
+    let owners =
+        all.iter().map(|found| &found.service).filter(|service| has_member(&service.spec, &key.name));
+    let nearest = owners.min_by_key(|owner| owner.key.namespace != key.namespace);
+    let Some(owner) = nearest.filter(|owner| owner.key.namespace == key.namespace || !is_elsewhere) else {
+        return error;
+    };
     let (name, service) = (&key.name, &owner.key);
     error.help(match owner.spec.template.containers().any(|container| container.name == *name) {
         true => format!(
@@ -154,7 +158,7 @@ pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
 pub fn has_member(spec: &ServiceSpec, name: &Name) -> bool {
     let is_container = spec.template.containers().any(|container| container.name == *name);
     (is_container && name.as_str() != "main")
-        || spec.aliases.iter().any(|alias| alias.as_str() == name.as_str())
+        || spec.aliases.iter().any(|alias| alias.replace(['_', '.'], "-") == name.as_str())
 }
 
 /// The error for a job that does not exist.

@@ -66,8 +66,31 @@ impl ContainerNames {
             .unwrap_or_else(|| format!("{}-{slot}", self.service(service).unwrap_or(service.as_str())))
     }
 
+    /// Returns the service whose `container_name` has this spelling in wharf, unless a service has that name.
+    pub fn service_of_container(&self, name: &Name) -> Option<&Name> {
+        let is_meant = |service: &&Name| {
+            self.chosen(service).and_then(|chosen| service_name(&chosen)).as_ref() == Some(name)
+        };
+        self.services.keys().find(is_meant).filter(|_| !self.services.contains_key(name))
+    }
+
     /// Returns the `container_name` of a service.
     pub fn chosen(&self, service: &Name) -> Option<String> {
         self.services.get(service)?.container_name.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_name_leads_to_its_service_unless_another_service_has_that_name() {
+        let name = |text| Name::new(text).unwrap();
+        let mut names = ContainerNames::new(None, &name("shop"));
+        names.add("shop".into(), name("db"), None, Some("Shop_DB".into()));
+        names.add("shop".into(), name("web"), None, Some("db".into()));
+        assert_eq!(names.service_of_container(&name("shop-db")), Some(&name("db")));
+        assert_eq!(names.service_of_container(&name("db")), None);
     }
 }

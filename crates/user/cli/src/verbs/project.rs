@@ -207,7 +207,13 @@ impl Project {
 
     /// Returns the deployed service that has a name, and the container if the name is that of a sidecar.
     fn find(&self, target: &Target) -> Option<(&ServiceView, Option<Name>)> {
-        let (key, name) = (target.key(&self.global.namespace), &target.service);
+        let mut key = target.key(&self.global.namespace);
+        if self.services.iter().all(|found| found.service.key != key)
+            && let Some(service) = self.names.service_of_container(&key.name)
+        {
+            key.name = service.clone();
+        }
+        let name = &key.name;
         let neighbours = || self.services.iter().filter(|found| found.service.key.namespace == key.namespace);
         let named = neighbours().find(|found| found.service.key == key);
         let found =

@@ -213,7 +213,7 @@ async fn named_object(
 ) -> Result<ObjectKey, Failure> {
     let target = match name {
         ObjectTarget::Service(mut target) => {
-            lookup::settle(client, [&mut target]).await;
+            lookup::settle_kind(client, [&mut target]).await;
             target
         }
         ObjectTarget::Namespace(target) => {

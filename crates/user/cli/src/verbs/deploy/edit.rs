@@ -71,7 +71,7 @@ async fn read(
             }
         },
     };
-    lookup::settle(client, [&mut target]).await;
+    lookup::settle(client, global, [&mut target]).await;
     let found = query::service(client, &target.key(&global.namespace)).await?;
     client::amend::check_changeable(&found.service)?;
     eprint(&modify::starting_point(&found));

@@ -72,7 +72,7 @@ pub async fn resume(
 }
 
 async fn read(client: &mut Client, global: &Global, mut target: Target) -> Result<ServiceView, Failure> {
-    lookup::settle(client, [&mut target]).await;
+    lookup::settle(client, global, [&mut target]).await;
     Ok(query::service(client, &target.key(&global.namespace)).await?)
 }
 

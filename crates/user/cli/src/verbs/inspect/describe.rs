@@ -122,7 +122,7 @@ async fn object(
             }
         }
     };
-    lookup::settle(client, [&mut target]).await;
+    lookup::settle(client, global, [&mut target]).await;
     service(client, global, &target, output).await
 }
 

@@ -17,6 +17,7 @@ use proto::v1;
 use crate::{
     args::{self, Global, Kind, ProjectFiles, Verb, target::Target},
     connect::connect_now,
+    lookup,
     manifests::projects,
     output::eprint,
 };
@@ -124,6 +125,8 @@ async fn names(client: &Client, namespace: &Name, kinds: &[Kind]) -> BTreeSet<St
         && let Ok(status) = query::status(client, StatusQuery::namespace(namespace)).await
     {
         names.extend(status.services.iter().map(|found| found.service.key.name.to_string()));
+        let containers = status.services.iter().filter_map(|found| lookup::container_name(&found.service));
+        names.extend(containers.map(|name| name.to_string()));
     }
     if kinds.contains(&Kind::Volumes)
         && let Ok(listing) = volumes::list(client, Some(namespace)).await

@@ -121,7 +121,7 @@ impl Listing {
                 format!("use `wharf get replicas {}.{}`", target.service, target.slot.unwrap_or_default());
             return Err(Failure::new("a slot can be named only with `wharf get replicas`").help(help));
         }
-        lookup::settle(client, &mut targets).await;
+        lookup::settle(client, global, &mut targets).await;
         let query = match (is_nodes, targets.is_empty(), all_namespaces) {
             (true, _, _) => StatusQuery::nodes(),
             (false, true, true) => StatusQuery::all(),

@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
-    lookup::settle(client, &mut args.targets).await;
+    lookup::settle(client, global, &mut args.targets).await;
     let mut printer = Printer::new(&args, global);
     printer.print(client, global, &args).await?;
     Ok(Code::Done)
