@@ -15,7 +15,8 @@ pub(super) enum GuardError {
     #[error(
         "container {container}: the host path {} gives access to wharf's own {}, with which a container could take \
          over the node; mount a different directory. Only containers with `hostPid` or `privileged` can mount one \
-         above it, such as `/`",
+         above it, such as `/`. In a Compose file, add `pid: host`, which lets the container see and signal all \
+         processes of the node, and can make it root there",
         path.display(), own.display()
     )]
     WharfFolder { container: Name, path: PathBuf, own: PathBuf },

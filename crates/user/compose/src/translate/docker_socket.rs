@@ -3,7 +3,7 @@
 use super::field::Field;
 
 /// Parts of the names of images, and the replacement for their purpose.
-const REPLACEMENTS: [(&[&str], &str); 6] = [
+const REPLACEMENTS: [(&[&str], &str); 7] = [
     (
         &["traefik", "nginx-proxy", "caddy", "acme-companion", "docker-gen"],
         "wharf's own proxy replaces it, with certificates: Traefik's labels of the other services become routes, and so \
@@ -28,6 +28,11 @@ const REPLACEMENTS: [(&[&str], &str); 6] = [
     (
         &["autoheal"],
         "wharf restarts unhealthy containers; workers and those with data need `x-wharf: {repairs: {restart: always}}`",
+    ),
+    (
+        &["runner", "jenkins", "woodpecker", "drone", "buildkite", "teamcity"],
+        "a CI runner can use Docker in a container: add a service with `image: docker:dind` and `privileged: true`, \
+         which is root on its node, and name it in the runner's `DOCKER_HOST` instead of mounting the socket",
     ),
 ];
 

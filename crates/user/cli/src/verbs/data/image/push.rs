@@ -38,9 +38,10 @@ use super::{
     store::{Store, UNREADABLE},
 };
 use crate::{
-    args::Global,
+    args::{Global, ProjectFiles},
     connect,
     exit::{Code, Failure, OrFail as _},
+    manifests::projects,
     output::{eprint, say, transfer},
 };
 
@@ -87,6 +88,16 @@ pub async fn run(global: &Global, image: &str, name: Option<&str>) -> Result<Cod
         let name = name_in_cluster(&global.namespace, known.unwrap_or(&found.name))?;
         let manifest = store.read(&found.digest)?;
         push(&registry, &store, &name, manifest, None).await?;
+    }
+    if global.named_namespace().is_none()
+        && !projects::usual_files(Path::new(".")).is_empty()
+        && let Ok(project) = projects::namespace_of(&ProjectFiles::default())
+        && project != global.namespace
+    {
+        eprint(&format!(
+            "note: the image is in namespace {}; add `-n {project}` for the Compose project in this folder\n",
+            global.namespace
+        ));
     }
     Ok(Code::Done)
 }
