@@ -45,6 +45,18 @@ impl<'a> Draft<'a> {
         self.get(path).as_array().map_or(&[], Vec::as_slice)
     }
 
+    /// Iterates over the items of a list in all containers of a spec, with their places.
+    pub(super) fn items_of_containers(&self, key: &str) -> impl Iterator<Item = (Steps, &Json)> {
+        let others = ["sidecars", "initContainers"].into_iter().flat_map(move |list| {
+            let containers = self.list(list).iter().enumerate();
+            containers.map(move |(index, json)| (vec![list.to_owned(), index.to_string()], json))
+        });
+        [(Steps::new(), &self.json)].into_iter().chain(others).flat_map(move |(at, container)| {
+            let items = container[key].as_array().into_iter().flatten().enumerate();
+            items.map(move |(index, item)| ([&at[..], &[key.to_owned(), index.to_string()]].concat(), item))
+        })
+    }
+
     pub(super) fn set(&mut self, path: &str, value: impl Into<Json>, origin: Field<'a>) {
         self.put(steps(path), Draft::of(value.into(), origin));
     }

@@ -6,11 +6,11 @@
 
 use serde_json::json;
 
-use super::container;
 use super::draft::Draft;
 use super::environment::Environment;
 use super::field::Field;
 use super::workloads::{Mode, Workload};
+use super::{container, mounts};
 
 /// The steps of a service that run before its container.
 pub(super) enum Steps<'a> {
@@ -32,7 +32,7 @@ pub(super) fn translate<'a>(
     };
     let fits = workload.mode != Mode::Job
         && workload.attached.is_empty()
-        && container.list("mounts").iter().all(|mount| mount["volume"].is_null() || mount["shared"] == true)
+        && mounts::of_container(container).all(|mount| mount.volume().is_none_or(|volume| volume.shared))
         && service.list("pre_start").all(is_plain);
     if fits {
         let command = |step| {

@@ -9,6 +9,10 @@ use model::{Node, Platform};
 
 use super::draft::Draft;
 use super::field::Field;
+use super::mounts::{
+    self,
+    forms::{Form, Mount, OfNode},
+};
 use super::workloads::{Mode, Workload, Workloads};
 use super::{Context, health};
 
@@ -257,9 +261,10 @@ pub(super) fn warn_about_gap(workload: &Workload<'_>, spec: &Draft<'_>) {
         !spec.list("routes").is_empty() || spec.list("ports").iter().any(|port| !port["publish"].is_null());
     let is_stated =
         service.get("deploy.update_config.order").or(service.get("x-wharf.update.order")).is_some();
-    let mut volumes = spec.list("mounts").iter().filter(|mount| has_volume(mount));
-    let writes_shared = volumes.clone().any(|mount| mount["readOnly"] != true)
-        && volumes.all(|mount| mount["shared"] == true);
+    let mounts = Vec::from_iter(mounts::of_container(spec));
+    let mut volumes = mounts.iter().filter_map(Mount::immediate_volume);
+    let writes_shared =
+        volumes.clone().any(|volume| !volume.read_only) && volumes.all(|volume| volume.shared);
     let is_single = workload.mode == Mode::Replicated && !workload.has_several_replicas();
     if has_clients && writes_shared && is_single && !is_stated {
         service.warn_at_key(
@@ -359,43 +364,33 @@ pub(super) fn update<'a>(workload: &Workload<'a>, start_limit_ms: Option<u64>, s
     }
 }
 
-/// Whether a mount has a volume before anything is written to it.
-fn has_volume(mount: &Json) -> bool {
-    mount["volume"].is_string() && mount["onWrite"] != true
-}
-
 /// Lets a stated start-first also apply after containers have written to files of the project.
 pub(super) fn keep_stated_order<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
-    let others = spec.list("sidecars").iter().chain(spec.list("initContainers"));
-    let mut mounts =
-        others.filter_map(|other| other["mounts"].as_array()).flatten().chain(spec.list("mounts"));
     let is_open = spec.get("update.order") == "start-first" && spec.get("update.orderWithData").is_null();
-    if is_open && mounts.any(|mount| mount["onWrite"] == true) {
+    if is_open && mounts::of_replica(spec).iter().filter_map(Mount::volume).any(|volume| volume.on_write) {
         spec.set("update.orderWithData", "start-first", workload.owner);
     }
 }
 
 /// Returns the order of updates, or `None` for the default of manifests.
 fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
-    let others = spec.list("sidecars").iter().chain(spec.list("initContainers"));
-    let of_others = others.filter_map(|container| container["mounts"].as_array()).flatten();
-    let mounts: Vec<&Json> = spec.list("mounts").iter().chain(of_others).collect();
-    let any = |test: fn(&Json) -> bool| mounts.iter().any(|mount| test(mount));
-    let is_exclusive =
-        any(|mount| has_volume(mount) && mount["shared"] != true) || workload.network_mode() == Some("host");
+    let mounts = mounts::of_replica(spec);
+    let any = |test: fn(&Form) -> bool| mounts.iter().any(|mount| test(&mount.form));
+    let is_exclusive = mounts.iter().filter_map(Mount::immediate_volume).any(|volume| !volume.shared)
+        || workload.network_mode() == Some("host");
     // A single replica with data may be a database, whose files allow one process only.
-    let is_single_writer = !workload.has_several_replicas() && any(|mount| mount["nfs"]["readOnly"] == false);
-    let uses_host = any(|mount| mount["hostPath"]["readOnly"] == false)
+    let is_single_writer = !workload.has_several_replicas()
+        && any(|form| matches!(form, Form::OfNode(OfNode::Nfs { read_only: false, .. })));
+    let uses_host = any(|form| matches!(form, Form::OfNode(OfNode::HostPath { read_only: false, .. })))
         || spec.list("devices").iter().any(|device| device["path"].is_string());
     // Such a program may be a scheduler or a script, which must not run twice. Nobody waits for it meanwhile.
     let is_singleton = (workload.owner.get("container_name").is_some()
         || spec.get("restart.policy") == "never")
         && !has_callers(workload, spec);
     // Only the start of an old replica brings back the files that a failed deploy has copied into a volume.
-    let is_files = |mount: &Json| mount["volume"].is_null() && mount["config"] != "empty";
-    let has_project_files = mounts
-        .windows(2)
-        .any(|pair| is_files(pair[0]) && has_volume(pair[1]) && pair[0]["target"] == pair[1]["target"]);
+    let has_project_files = mounts.windows(2).any(|pair| {
+        pair[0].has_files() && pair[1].immediate_volume().is_some() && pair[0].target == pair[1].target
+    });
     match workload.owner.word("deploy.update_config.order") {
         Some((field, "start-first")) if is_exclusive => {
             field.warn(

@@ -1,6 +1,7 @@
 //! The mounts of a container: `volumes` as [`Storage`] has planned them, `tmpfs`, `configs` and `secrets`.
 
 mod definitions;
+pub(super) mod forms;
 
 use std::collections::BTreeSet;
 
@@ -8,15 +9,15 @@ use model::{
     Name, ValueSetKind,
     value_set::{UNNAMED, folders_of},
 };
-use serde_json::{Value as Json, json};
 
 use super::draft::Draft;
 use super::field::Field;
-use super::storage::{self, Mount, Shipment, Source, Storage};
+use super::storage::{self, Shipment, Source, Storage};
 use super::value_sets::{Content, ValueSets};
 use super::{Context, container, names, quantities};
 use crate::{FileKind, LocalFiles, Metadata};
 pub(super) use definitions::defined_name;
+use forms::{Access, Form, Mount, OfNode, Values, Volume};
 
 pub(super) fn translate<'a>(
     context: &Context<'a>,
@@ -26,29 +27,9 @@ pub(super) fn translate<'a>(
     container: &mut Draft<'a>,
 ) {
     for mount in storage.mounts_of(service.key) {
-        files(context, sets, mount).into_iter().for_each(|json| container.add("mounts", json, mount.field));
-        let mut json = match &mount.source {
-            Source::Volume { name, sub_path } => {
-                let mut json = json!({ "volume": name.as_str(), "readOnly": mount.is_read_only, "shared": storage.is_shared(name) });
-                if storage.is_on_write(name) {
-                    json["onWrite"] = true.into();
-                }
-                sub_path.iter().for_each(|path| json["subPath"] = path.as_str().into());
-                storage.size(name, mount.field).into_iter().for_each(|bytes| json["size"] = bytes.into());
-                json
-            }
-            Source::Files(_) => continue,
-            Source::Other(field, value) => {
-                let mut json = json!({ *field: value });
-                // `volumes_from` can make a mount read-only.
-                if mount.is_read_only && *field != "tmpfs" {
-                    json[field]["readOnly"] = true.into();
-                }
-                json
-            }
-        };
-        json["target"] = mount.target.as_str().into();
-        container.add("mounts", json, mount.field);
+        for form in files(context, sets, mount).into_iter().chain(source(storage, mount)) {
+            container.add("mounts", Mount { target: mount.target.clone(), form }, mount.field);
+        }
     }
     for (field, text) in service.words("tmpfs") {
         container.add("mounts", tmpfs(field, text), field);
@@ -63,15 +44,48 @@ pub(super) fn translate<'a>(
                 );
                 continue;
             };
-            if let Some(json) = definitions::defined(context, sets, kind, definition, field) {
-                container.add("mounts", json, field);
+            if let Some(mount) = definitions::defined(context, sets, kind, definition, field) {
+                container.add("mounts", mount, field);
             }
         }
     }
 }
 
+/// Iterates over the mounts of one container.
+pub(super) fn of_container(container: &Draft<'_>) -> impl Iterator<Item = Mount> {
+    container.list("mounts").iter().filter_map(Mount::read)
+}
+
+/// Returns the mounts of all containers.
+pub(super) fn of_replica(spec: &Draft<'_>) -> Vec<Mount> {
+    spec.items_of_containers("mounts").filter_map(|(_, json)| Mount::read(json)).collect()
+}
+
+/// Returns `None` for an entry of `volumes` that consists only of local files.
+fn source<'a>(storage: &Storage<'a>, mount: &storage::Mount<'a>) -> Option<Form> {
+    match mount.source.clone() {
+        Source::Volume { name, sub_path } => Some(Form::Volume(Volume {
+            name: name.to_string(),
+            read_only: mount.is_read_only,
+            shared: storage.is_shared(&name),
+            on_write: storage.is_on_write(&name),
+            sub_path,
+            size_bytes: storage.size(&name, mount.field),
+        })),
+        Source::Files(_) => None,
+        Source::Other(key, value) => {
+            let mut source = OfNode::of_field(key, value);
+            // `volumes_from` can make a mount read-only.
+            if let OfNode::HostPath { read_only, .. } | OfNode::Nfs { read_only, .. } = &mut source {
+                *read_only |= mount.is_read_only;
+            }
+            Some(Form::OfNode(source))
+        }
+    }
+}
+
 /// Translates an entry such as `/run:size=64m`.
-fn tmpfs(field: Field<'_>, text: &str) -> Json {
+fn tmpfs(field: Field<'_>, text: &str) -> Mount {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let size = options.split(',').find_map(|option| quantities::bytes(option.strip_prefix("size=")?));
     let is_kept = |option: &&str| {
@@ -85,15 +99,18 @@ fn tmpfs(field: Field<'_>, text: &str) -> Json {
             "",
         );
     }
-    json!({ "target": container::absolute(target), "tmpfs": storage::tmpfs(size) })
+    Mount {
+        target: container::absolute(target),
+        form: Form::OfNode(OfNode::of_field("tmpfs", storage::tmpfs(size))),
+    }
 }
 
 /// Returns the mount with the local files of a bind mount, and declares their config or secret.
-fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &Mount<'_>) -> Option<Json> {
+fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &storage::Mount<'_>) -> Option<Form> {
     let content = match mount.files.as_deref()? {
         Shipment::Values(content) => content,
         Shipment::Image { reference, .. } => {
-            return Some(json!({ "target": mount.target, "image": reference, "subPath": LocalFiles::TOP }));
+            return Some(Form::Image { image: reference.clone(), sub_path: LocalFiles::TOP.to_owned() });
         }
     };
     let shown = names::relative(mount.path.as_ref()?, &context.project.directory);
@@ -112,19 +129,17 @@ fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &Mount<'_>) -> Opti
         false => sets.name(kind, &shown, &names::of_path(&shown)),
     };
     sets.declare(kind, &name, Some(content.values.clone()), mount.field, "");
-    let mut json = json!({ "target": mount.target, kind.as_str(): name.as_str() });
-    add_access(content, &mut json);
-    Some(json)
+    let mut values = Values::of(kind, &name);
+    add_access(content, &mut values);
+    Some(Form::Values(values))
 }
 
 /// Gives a mount the owner and the mode of its first file, and lists the entries that differ.
-fn add_access(content: &Content, mount: &mut Json) {
+fn add_access(content: &Content, mount: &mut Values) {
     let usual = content.metadata.values().find(|it| it.kind == FileKind::File);
-    let describe = |of: &Metadata, json: &mut Json| {
-        json["mode"] = format!("0{:03o}", of.mode & 0o777).into();
-        owner(of).into_iter().for_each(|owner| json["owner"] = owner.into());
-    };
-    usual.into_iter().for_each(|usual| describe(usual, mount));
+    let describe =
+        |of: &Metadata| Access { mode: Some(format!("0{:03o}", of.mode & 0o777)), owner: owner(of) };
+    mount.usual = usual.map(describe).unwrap_or_default();
     let with_files: BTreeSet<&str> =
         content.values.keys().flat_map(|key| folders_of(key)).chain([UNNAMED]).collect();
     for (key, found) in &content.metadata {
@@ -133,7 +148,7 @@ fn add_access(content: &Content, mount: &mut Json) {
             FileKind::File | FileKind::Other => usual.map(|it| it.mode),
         };
         if (owner(found), Some(found.mode)) != (usual.and_then(owner), implied_mode) {
-            describe(found, &mut mount["access"][if key == UNNAMED { "." } else { key }]);
+            mount.access.insert(if key == UNNAMED { "." } else { key }.to_owned(), describe(found));
         }
     }
 }
@@ -145,26 +160,25 @@ fn owner(Metadata { owner: (uid, gid), .. }: &Metadata) -> Option<String> {
 
 /// Shares the volumes of a workload's single replica, so that `scale` and `run` get the same data.
 pub(super) fn share_with_later_replicas<'a>(storage: &Storage<'a>, origin: Field<'a>, spec: &mut Draft<'a>) {
-    let others = ["sidecars", "initContainers"]
-        .map(|list| (0..spec.list(list).len()).map(move |at| format!("{list}.{at}.mounts")));
-    for list in others.into_iter().flatten().chain(["mounts".to_owned()]) {
-        for (index, mount) in spec.list(&list).to_vec().iter().enumerate() {
-            if mount["volume"].as_str().is_some_and(|name| storage.is_common(name)) {
-                spec.set(&format!("{list}.{index}.shared"), true, origin);
-            }
-        }
+    let is_common = |mount: Mount| mount.volume().is_some_and(|volume| storage.is_common(&volume.name));
+    let common =
+        spec.items_of_containers("mounts").filter(|(_, json)| Mount::read(json).is_some_and(is_common));
+    // Only this field is set, so that the others of a mount from `x-wharf` keep their spelling and their origins.
+    for mut at in Vec::from_iter(common.map(|(at, _)| at)) {
+        at.push("shared".to_owned());
+        spec.put(at, Draft::of(true.into(), origin));
     }
 }
 
-fn values_mount(kind: ValueSetKind, name: &Name, content: &Content, mut mode: u32) -> Json {
-    let mut json = json!({ kind.as_str(): name.as_str() });
+fn values_mount(kind: ValueSetKind, name: &Name, content: &Content, mut mode: u32) -> Values {
+    let mut values = Values::of(kind, name);
     if content.is_file() && !content.executable.is_empty() {
         mode |= (mode & 0o444) >> 2;
     } else if !content.executable.is_empty() {
-        json["executable"] = content.executable.iter().cloned().collect();
+        values.executable = content.executable.iter().cloned().collect();
     }
     if (kind, mode) != (ValueSetKind::Config, 0o444) {
-        json["mode"] = format!("0{mode:03o}").into();
+        values.usual.mode = Some(format!("0{mode:03o}"));
     }
-    json
+    values
 }

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use model::{Name, ValueSetKind};
-use serde_json::Value as Json;
 
-use super::{owner, values_mount};
+use super::{Form, Mount, owner, values_mount};
 use crate::translate::field::Field;
 use crate::translate::value_sets::{Content, ContentError, ValueSets};
 use crate::translate::{Context, container, credentials, names};
@@ -29,7 +28,7 @@ pub(super) fn defined(
     kind: ValueSetKind,
     definition: Field<'_>,
     field: Field<'_>,
-) -> Option<Json> {
+) -> Option<Mount> {
     let content = definition_content(context, kind, definition)?;
     let has_credentials = content.as_ref().is_some_and(|content| content.is_sensitive);
     let kind = if has_credentials { ValueSetKind::Secret } else { kind };
@@ -39,29 +38,28 @@ pub(super) fn defined(
     };
     let stated = field.get("mode").and_then(octal);
     let is_private = definition.get("file").is_some() && content.as_ref().is_some_and(Content::is_private);
-    let mut json = values_mount(
+    let mut values = values_mount(
         kind,
         &name,
         content.as_ref().unwrap_or(&Content::default()),
         stated.unwrap_or(if is_private { 0o400 } else { 0o444 }) & 0o555,
     );
     let target = container::absolute(field.text_at("target").unwrap_or(definition.key));
-    json["target"] = target.as_str().into();
-    match (field.text_at("uid"), field.text_at("gid")) {
+    values.usual.owner = match (field.text_at("uid"), field.text_at("gid")) {
         (None, None) => {
             let top = content.as_ref().filter(|_| is_private).and_then(|it| it.metadata.values().next());
-            sets.private_files.extend(top.map(|top| (target, owner(top))));
-            top.and_then(owner).into_iter().for_each(|owner| json["owner"] = owner.into());
+            sets.private_files.extend(top.map(|top| (target.clone(), owner(top))));
+            top.and_then(owner)
         }
-        (user, None) => json["owner"] = user.into(),
-        (user, Some(group)) => json["owner"] = format!("{}:{group}", user.unwrap_or("0")).into(),
-    }
+        (user, None) => user.map(str::to_owned),
+        (user, Some(group)) => Some(format!("{}:{group}", user.unwrap_or("0"))),
+    };
     match content {
         Some(content) => sets.declare(kind, &name, Some(content.values), definition, ""),
         None if kind == ValueSetKind::Secret => sets.declare(kind, &name, None, definition, ""),
         None => {}
     }
-    Some(json)
+    Some(Mount { target, form: Form::Values(values) })
 }
 
 /// Returns the content of a definition, which is `None` if the cluster has to have it. Returns nothing after an error.
