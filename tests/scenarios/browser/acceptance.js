@@ -105,6 +105,36 @@ const steps = {
     await wharf("delete -n shop service counter");
   },
 
+  async "the log search finds the lines of replaced replicas, and takes a period"() {
+    await wharf([...apply("checked"), "--wait"]);
+    await wharf("set env -n shop checked VERSION=2 --wait");
+    await eventually(async () => assert.equal(JSON.parse(await wharf("get replicas -n shop checked -o json")).length, 1));
+    const lines = page.getByRole("log").locator(".log-text");
+    const shows = (...texts) => eventually(async () => assert.deepEqual(await lines.allTextContents(), texts));
+    const [replaced, current] = [1, 2].map((version) => `payment failed in version ${version}`);
+    await admin.visit("/services/shop/checked/logs");
+    await shows(current, "other line");
+    await page.getByLabel("Search the logs").fill("payment");
+    await shows(replaced, current);
+    await page.getByLabel("Search the logs").clear();
+    await shows(current, "other line");
+    await page.getByLabel("Period").selectOption("Last hour");
+    await shows(replaced, "other line", current, "other line");
+    await page.getByText("wharf logs shop/checked --since 1h").waitFor();
+  },
+
+  async "the output of a failing check is shown as text, until the check passes"() {
+    const output = "<b>orders</b> is locked";
+    const inside = (script) => wharf(["exec", "shop/checked", "--", "/bin/sh", "-c", script]);
+    await admin.visit("/services/shop/checked");
+    await inside(`echo '${output}' >/locked`);
+    await page.getByRole("cell").getByText(output).waitFor();
+    await inside("busybox rm /locked");
+    await page.getByRole("cell").getByText(output).waitFor({ state: "detached" });
+    await admin.visit("/");
+    await wharf("delete -n shop service checked");
+  },
+
   async "no page has accessibility violations, is wider than a phone, or shows a secret"() {
     const found = [];
     for (const [index, path] of [...cluster.LISTS, ...cluster.DETAILS].entries()) {
