@@ -77,6 +77,15 @@ mod needs_browser {
         browse(script("screenshots.js").arg(std::env::var_os("SCREENSHOTS").unwrap_or(usual.into())));
     }
 
+    mod full {
+        use super::*;
+
+        #[test]
+        fn chromium_gets_all_hashed_scripts_during_five_updates_and_a_rollback() {
+            browse(&mut script("rollouts.js"));
+        }
+    }
+
     mod timed {
         use super::*;
 
