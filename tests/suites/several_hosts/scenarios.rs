@@ -11,6 +11,12 @@ fn passes(scenario: &str, arguments: &[&str]) {
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
 }
 
+#[test]
+#[ignore = "it takes ten minutes: tests/run long"]
+fn checks_and_repairs_do_no_harm_in_overload_and_with_stalled_daemons() {
+    passes("no-harm", &[]);
+}
+
 mod needs_postgres {
     use super::*;
 
