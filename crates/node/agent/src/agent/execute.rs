@@ -59,11 +59,14 @@ impl Agent {
         }
     }
 
-    /// Adds the host's notes to ready replicas without a message. Those with a problem, and completed ones, get only the
-    /// notes about their volumes.
+    /// Adds the host's notes to ready replicas without a message. Those with a problem, unready and completed ones get
+    /// only the notes about their volumes.
     fn add_notes(&self, mut observed: Vec<Observed>) -> Vec<Observed> {
         for seen in &mut observed {
-            if seen.message.is_some() || seen.phase == model::Phase::Completed {
+            let is_unready = seen.phase == model::Phase::Running
+                && seen.timeline.started.is_some()
+                && seen.ready_since.is_none();
+            if seen.message.is_some() || is_unready || seen.phase == model::Phase::Completed {
                 let parts = Vec::from_iter(
                     seen.message.take().into_iter().chain(self.host.volume_notes(seen.replica)),
                 );

@@ -2,7 +2,10 @@
 
 mod backup;
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use error_chain::chain;
@@ -64,9 +67,23 @@ fn write_part(
     part: &v1::VolumePart,
     output: impl Write,
 ) -> Result<(), Box<dyn std::error::Error>> {
+    let now = SystemTime::now();
     let (volume, _lock) = of.host.lock_for_reading(of.key, of.id)?;
-    let volume = volume.only(&part.path)?;
+    // After a fetch into its project, a client appends a null byte and the time since the fetch began.
+    let (path, fetch_age_ms) = match part.path.split_once('\0') {
+        Some((path, age_ms)) => (path, Some(age_ms.parse::<u64>()?)),
+        None => (part.path.as_str(), None),
+    };
+    let volume = volume.only(path)?;
+    if let Some(age_ms) = fetch_age_ms {
+        let began = now.checked_sub(Duration::from_millis(age_ms)).unwrap_or(UNIX_EPOCH);
+        of.host.record_fetch(of.key, of.id, path, began)?;
+    }
     if !part.only_list {
+        // Files can also be rescued from a full disk.
+        if let Err(error) = of.host.record_save(of.key, of.id, path) {
+            tracing::warn!(volume = %of.key, error = chain(&error), "cannot record the copied files");
+        }
         return Ok(volumes::write_archive(&volume, Writers::Running, Compression::None, output)?);
     }
     Ok(write_list(&file_list(volume.top_entries()?), output)?)

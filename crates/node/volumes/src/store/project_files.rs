@@ -4,12 +4,16 @@
 //! or removed only if it still has that version. Moves and backups carry the record as the file [`RECORD`], which leaves
 //! the new copy before its first use.
 //!
+//! A file that a user has fetched into the project can be replaced too (`fetches`). The untracked files of a mount may be
+//! one state of a program's data, so the volume takes all their changes or none (`plan::data`).
+//!
 //! A volume that has content but no record was imported, or copied by an earlier version of wharf. Its files take
 //! precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
 //!
 //! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two
 //! versions. The record is written last. Start at [`VolumeStore::copy_project_files`].
 
+mod fetches;
 mod plan;
 mod writes;
 
@@ -98,7 +102,8 @@ impl VolumeStore {
             bytes => Record::decode(&bytes?),
         };
         let (stored, look) = (record.encode(), &|path: &Path| look(&volume, path));
-        let (changes, mut skipped) = record.plan(files, offered, look)?;
+        let list = &|| self.files_below(name, files.path);
+        let (changes, mut skipped) = record.plan(files, &offered, look, list)?;
         if !changes.is_empty() {
             with_draft(&volume, |draft| files.execute(&changes, draft, &volume))?;
             rustix::fs::syncfs(&volume)?;
@@ -109,6 +114,22 @@ impl VolumeStore {
             durable_file::replace(&record_path, record.encode())?;
         }
         Ok(skipped)
+    }
+
+    /// Returns the paths of the regular files at or below a path of a copy.
+    fn files_below(&self, name: &CopyName, top: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        let tree = Tree::open(&self.path(name)).map_err(io::Error::other)?;
+        if tree::find(tree.root(), top.as_os_str().as_bytes())?.is_some() {
+            let walked = tree.walk_from(top.as_os_str().as_bytes(), |path, entry| {
+                paths.extend(
+                    (entry.file_type() == FileType::RegularFile).then(|| OsStr::from_bytes(path).into()),
+                );
+                Ok(())
+            });
+            walked.map_err(io::Error::other)?;
+        }
+        Ok(paths)
     }
 }
 

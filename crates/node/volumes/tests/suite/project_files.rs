@@ -48,12 +48,17 @@ impl Volume {
         self.checkout = Some((id, untracked.split_whitespace().map(str::to_owned).collect()));
     }
 
-    /// Returns the paths that stay different.
+    /// Returns the paths that stay different, with `>` before newer ones and `!` before withheld ones.
     fn deploy(&self, mount: &str, files: &str) -> String {
         let source = tempfile::tempdir().unwrap();
         write(source.path(), files);
-        let Skipped { not_copied, not_removed } = self.copy_project_files(mount, source.path());
-        Vec::from_iter(not_copied.iter().chain(&not_removed).map(|it| it.to_str().unwrap())).join(" ")
+        let Skipped { not_copied, not_removed, newer, withheld } =
+            self.copy_project_files(mount, source.path());
+        let all = [("", not_copied), ("", not_removed), (">", newer), ("!", withheld)];
+        let marked = all
+            .iter()
+            .flat_map(|(mark, paths)| paths.iter().map(move |path| format!("{mark}{}", path.display())));
+        Vec::from_iter(marked).join(" ")
     }
 
     fn copy_project_files(&self, id: &str, source: &Path) -> Skipped {
@@ -122,6 +127,86 @@ fn deploys_change_only_the_files_that_containers_have_left_alone() {
         write(&volume.path, written);
         let result = (volume.deploy("web", second), volume.files());
         assert_eq!(result, (announced.into(), expected.into()), "{first}, {written}, {second}");
+    }
+}
+
+/// Runs steps on a volume with these untracked paths. A deploy is followed by `->` and the paths that it announces.
+fn check(untracked: &str, script: &str) {
+    let mut volume = Volume::new();
+    volume.check_out("first", untracked);
+    for step in script.split("; ") {
+        let (verb, rest) = step.split_once(' ').unwrap_or((step, ""));
+        let (files, announced) = rest.split_once(" -> ").unwrap_or((rest, ""));
+        let Volume { store, name, path, .. } = &volume;
+        match verb {
+            "up" => assert_eq!(volume.deploy("web", files), announced, "`{step}` in `{script}`"),
+            "has" => assert_eq!(volume.files(), files, "{script}"),
+            "write" => write(path, files),
+            "save" => store.record_save(name, Path::new(files)).unwrap(),
+            "fetch" => store.record_fetch(name, Path::new(files), SystemTime::now()).unwrap(),
+            "slow-fetch" => store.record_fetch(name, Path::new(files), SystemTime::UNIX_EPOCH).unwrap(),
+            "move" => volume.switch(by_move),
+            _ => panic!("unknown step {step}"),
+        }
+    }
+}
+
+#[test]
+fn edit_of_a_fetched_file_is_copied() {
+    for script in [
+        "up; write a=w; fetch; up a=e; has a=e; up a=f; has a=f; up a=e; has a=e; up; has a=e",
+        "up a=1; write a=w b=w; fetch a; move; up a=e; has a=e b=w",
+        "up; write a=w; up a=w; up a=e; has a=e",
+        "up; write a=w db=1; fetch; write db=2 log=w; up a=e db=1 -> >db; up a=f db=1; has a=f db=2 log=w",
+        "up; write a=w tmp=w; fetch; write tmp; up a=e tmp=w -> >tmp; has a=e",
+    ] {
+        check(".", script);
+        check("", script);
+    }
+}
+
+#[test]
+fn fetch_does_not_let_other_versions_replace_data() {
+    for script in [
+        "up; write a=v; fetch; write a=w; up a=e -> a",
+        "up; write a=w; slow-fetch; up a=e -> a",
+        "up; write a=w; save; up a=e -> a",
+        "up a=1; up a=2; write a=w; fetch; up a=w; up a=2 -> a; up a=1 -> a",
+        "up; write a=v; fetch; write a=w; fetch; up a=v -> a",
+    ] {
+        check("", &format!("{script}; has a=w"));
+    }
+}
+
+#[test]
+fn data_folder_takes_all_changes_or_none() {
+    for script in [
+        "up a=1 b=1; write own=w; up a=2 c=2; has a=2 c=2 own=w",
+        "up a=1 b=1 c=1; write a=w; up a=2 b=2 d=2 -> !a !b !c !d; has a=w b=1 c=1",
+        "up a=1 b=1; write a=w; up b=2 -> !a !b; has a=w b=1",
+        // A restart and a further edit do not get around it.
+        "up a=1; write a=w; up a=2 b=2 -> !a !b; up a=2 b=2 -> !a !b; up a=2 b=3 -> !a !b; has a=w",
+        // The ways out: taking the edit back, copying it into the volume, and fetching.
+        "up a=1; write a=w; up a=2 b=2 -> !a !b; up a=1 b=2; has a=w b=2",
+        "up a=1; write a=w; up a=2 -> !a; write a=2; up a=2; up a=3; has a=3",
+        "up a=1; write a=w; up a=2 -> !a; fetch; up a=2 -> !a; up a=w; up a=2 -> !a; has a=w",
+    ] {
+        check(".", script);
+    }
+    check("d", "up code=1 d/a=1; write d/a=w; up code=2 d/a=2 d/b=2 -> !d/a !d/b; has code=2 d/a=w");
+}
+
+#[test]
+fn saved_folder_is_not_merged_with_a_later_state() {
+    for script in [
+        "up; write db=2 new=w; up db=1 old=w -> !db !old; has db=2 new=w",
+        "up; write id=w new=w; up id=w old=w -> !old; has id=w new=w",
+        "up; write old=w; save; write old new=w; up old=w -> !old; has new=w",
+        "up; write old=w; save; write new=w; up old=w -> new; has new=w old=w",
+        "up; write db=2 new=w; fetch; up db=1 -> !db; has db=2 new=w",
+        "up; write old=w; save; write old; up old=w; has old=w",
+    ] {
+        check(".", script);
     }
 }
 

@@ -3,10 +3,11 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use image::Prepared;
-use model::{Assignment, ContainerSpec, Mount, Name};
+use model::{Assignment, ContainerSpec, CopyId, Mount, Name, VolumeKey};
 use volumes::{Checkout, ProjectFiles, Skipped};
 
 use crate::{
@@ -76,23 +77,56 @@ impl Host {
                 };
                 let skipped =
                     self.volumes.copy_project_files(&self.copy_of(assignment, name)?, project_files);
-                let Skipped { not_copied, not_removed } =
-                    skipped.map_err(|source| failure(container, target, source))?;
-                let list = |paths: &[PathBuf]| listed(paths, project_files.path, Path::new(target));
-                if let Some(all) = list(&not_copied) {
-                    let remedy = "`wharf cp` replaces files";
-                    notes.push(format!(
-                        "the deploy has not overwritten {all}, which differed in the volume ({remedy})"
-                    ));
-                }
-                notes.extend(
-                    list(&not_removed)
-                        .map(|all| format!("the volume keeps {all}, which the deploy no longer has")),
-                );
+                let skipped = skipped.map_err(|source| failure(container, target, source))?;
+                let volume = format!("{}/{name}", assignment.service.namespace);
+                notes.extend(describe(&skipped, &volume, project_files.path, target));
             }
         }
         Ok(notes)
     }
+
+    /// See [`volumes::VolumeStore::record_fetch`].
+    pub(crate) fn record_fetch(
+        &self,
+        key: &VolumeKey,
+        id: CopyId,
+        path: &str,
+        began: SystemTime,
+    ) -> io::Result<()> {
+        let name = super::copy_name(key, id).map_err(io::Error::other)?;
+        self.volumes.record_fetch(&name, Path::new(path), began)
+    }
+
+    /// See [`volumes::VolumeStore::record_save`].
+    pub(crate) fn record_save(&self, key: &VolumeKey, id: CopyId, path: &str) -> io::Result<()> {
+        let name = super::copy_name(key, id).map_err(io::Error::other)?;
+        self.volumes.record_save(&name, Path::new(path))
+    }
+}
+
+/// Returns the notes for a container that mounts the part `top` of a volume at `target`.
+fn describe(skipped: &Skipped, volume: &str, top: &Path, target: &str) -> Vec<String> {
+    let Skipped { not_copied, not_removed, newer, withheld } = skipped;
+    let list = |paths: &[PathBuf]| listed(paths, top, Path::new(target));
+    let fetch = format!("`wharf volume cp {volume} . FOLDER`");
+    let folder = match top.to_str() {
+        Some("") => "the local folder".to_owned(),
+        _ => format!("the local folder that contains {}", top.display()),
+    };
+    let notes = [
+        list(withheld).map(|all| format!(
+            "{target} has taken none of the local changes of its data ({all}), because containers have changed it \
+             too. With {folder} as FOLDER, `wharf volume import {volume} FOLDER --replace` takes the local state. \
+             To keep that of the volume, move FOLDER away and run {fetch}"
+        )),
+        list(not_copied).map(|all| format!(
+            "the deploy has not overwritten {all}, which differed in the volume (`wharf cp` replaces files, and \
+             {fetch} fetches them)"
+        )),
+        list(newer).map(|all| format!("the volume keeps what containers have done to {all} since the fetch")),
+        list(not_removed).map(|all| format!("the volume keeps {all}, which the deploy no longer has")),
+    ];
+    notes.into_iter().flatten().collect()
 }
 
 /// Lists paths of a volume as a container sees them, which mounts the part `top` at `target`.

@@ -1,5 +1,7 @@
 //! Compares three versions of each file: the one that a deploy supplies, the recorded one, and that in the volume.
 
+mod data;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
@@ -15,6 +17,9 @@ const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// The journals of SQLite, which damage any database but their own.
 const JOURNALS: [&str; 3] = ["-wal", "-shm", "-journal"];
+
+/// The number of earlier versions that a record has of each file.
+const MAX_EARLIER: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
@@ -50,6 +55,9 @@ pub(super) type Listing = BTreeMap<PathBuf, Item>;
 /// Returns the item at a path of the volume.
 type Look<'a> = &'a dyn Fn(&Path) -> io::Result<Option<(Item, State)>>;
 
+/// Returns the paths of the files that the volume has in a mount.
+type List<'a> = &'a dyn Fn() -> io::Result<Vec<PathBuf>>;
+
 /// In the order of their execution.
 type Changes = Vec<(PathBuf, Change)>;
 
@@ -69,6 +77,21 @@ pub struct Skipped {
     pub not_copied: Vec<PathBuf>,
     /// The deploy no longer has these, but they were changed, or may be data that a new checkout lacks.
     pub not_removed: Vec<PathBuf>,
+    /// The deploy has these as they were fetched, and containers have changed them since.
+    pub newer: Vec<PathBuf>,
+    /// All changes of untracked files, if some of them would merge two states of data.
+    pub withheld: Vec<PathBuf>,
+}
+
+/// The result of judging each file of a deploy by itself.
+#[derive(Default)]
+struct Merge {
+    changes: Changes,
+    skipped: Skipped,
+    /// Of the files that differ from the record.
+    cases: Vec<(PathBuf, Case)>,
+    /// The project has deleted these, and containers have changed them.
+    refused_removals: Vec<PathBuf>,
 }
 
 /// The deploys that remove a file if they lack it.
@@ -94,6 +117,10 @@ enum Case {
     /// A container has written the same content, so the file was fetched from the volume. It is still data, which a
     /// rollback must not replace.
     Fetched,
+    /// The project has edited a fetched file, which containers have left alone since.
+    Edited(Owner),
+    /// Containers have changed a fetched file, which the project has left alone.
+    Newer,
     /// Both the project and a container have changed it.
     Conflict,
 }
@@ -101,9 +128,12 @@ enum Case {
 /// The state of a recorded file that a deploy no longer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leftover {
-    Gone,
+    /// The volume lacks it, or it is data that was only fetched.
+    Forgotten,
     /// The project has deleted it, and no container has changed it.
     Deleted,
+    /// The project has deleted it, but containers need or have changed it.
+    Conflict,
     MayBeData,
 }
 
@@ -126,7 +156,7 @@ struct Versions<'a> {
     present: Option<(Item, State)>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Record {
     /// Whether the volume had content before its first deploy.
     is_adopted: bool,
@@ -137,6 +167,14 @@ pub(super) struct Record {
     origins: BTreeMap<PathBuf, Origin>,
     /// The edits that were not copied. Every replica names them, because the first one may end before anybody looks.
     conflicts: BTreeSet<PathBuf>,
+    /// The changes of data that were not made, which every replica names too. `None` is a removal.
+    withheld: BTreeMap<PathBuf, Option<Item>>,
+    /// The files of containers that the project has too, with the last content that both had.
+    pub(super) fetched: BTreeMap<PathBuf, Content>,
+    /// The contents that preceded a fetch, oldest first. They come from rollbacks and old checkouts, and are no edits.
+    earlier: BTreeMap<PathBuf, Vec<Content>>,
+    /// The files of containers that users have copied to any place.
+    pub(super) saved: BTreeSet<PathBuf>,
 }
 
 impl Record {
@@ -148,41 +186,134 @@ impl Record {
     pub(super) fn plan(
         &mut self,
         files: ProjectFiles<'_>,
-        offered: Listing,
+        offered: &Listing,
         look: Look<'_>,
+        list: List<'_>,
     ) -> io::Result<(Changes, Skipped)> {
-        let hash = blake3::hash(&encode_items(&offered));
-        if self.mounts.insert(files.id.into(), hash) == Some(hash) {
-            return Ok((Changes::new(), Skipped::default()));
+        self.settle_withheld(look)?;
+        let hash = blake3::hash(&encode_items(offered));
+        let mut merge = Merge::default();
+        if self.mounts.insert(files.id.into(), hash) != Some(hash) {
+            self.withheld.retain(|path, _| !path.starts_with(files.path));
+            let history = self.history(files, offered, look)?;
+            let deploy = data::Deploy { files, offered, before: self.clone() };
+            merge = self.plan_removals(files, offered, look)?;
+            self.plan_copies(files, offered, history, &mut merge, look)?;
+            if history == History::Recorded {
+                if files.checkout.is_some_and(|checkout| checkout.id.is_some())
+                    && !deploy.before.items.is_empty()
+                {
+                    deploy.keep_one_state(&mut merge, self, list)?;
+                }
+                self.conflicts.extend(merge.skipped.not_copied.drain(..));
+            }
+            self.origins.retain(|path, _| self.items.contains_key(path));
+            self.earlier.retain(|path, _| {
+                self.items.contains_key(path)
+                    || self.fetched.contains_key(path)
+                    || self.withheld.contains_key(path)
+            });
         }
-        let history = self.history(files, &offered, look)?;
-        let (mut changes, not_removed) = self.plan_removals(files, &offered, look)?;
-        let mut not_copied: Vec<PathBuf> = Vec::new();
-        for (path, new) in offered {
+        let withheld = self.withheld.keys().filter(|path| path.starts_with(files.path)).cloned().collect();
+        Ok((merge.changes, Skipped { withheld, ..merge.skipped }))
+    }
+
+    fn plan_copies(
+        &mut self,
+        files: ProjectFiles<'_>,
+        offered: &Listing,
+        history: History,
+        Merge { changes, skipped, cases, .. }: &mut Merge,
+        look: Look<'_>,
+    ) -> io::Result<()> {
+        for (path, new) in offered.clone() {
             self.origins.extend(files.origin(&path).map(|origin| (path.clone(), origin)));
             let recorded = self.items.insert(path.clone(), new);
             let is_unchanged = recorded == Some(new) && !files.is_only_file(&path, new);
-            if is_unchanged || not_copied.last().is_some_and(|folder| path.starts_with(folder)) {
+            if is_unchanged || skipped.not_copied.last().is_some_and(|folder| path.starts_with(folder)) {
                 continue;
             }
             let file = Versions { path: &path, new, recorded, present: look(&path)? };
-            match self.classify(files, file, history, &changes, look)? {
+            let case = match self.classify_fetched(files, file, look)? {
+                Some(case) => case,
+                None => self.classify(files, file, history, changes, look)?,
+            };
+            if let Some(old) = recorded.filter(|_| file.is_edited() && !self.fetched.contains_key(&path)) {
+                self.add_earlier(&path, old.content);
+            }
+            cases.push((path.clone(), case));
+            match case {
                 Case::Missing if new.content == Content::Folder => {
                     changes.push((path, Change::Create(files.owner(new))))
                 }
-                Case::Missing => changes.push((path, Change::Copy(files.owner(new)))),
-                Case::Outdated(owner) => changes.push((path, Change::Copy(owner))),
+                Case::Missing => {
+                    self.fetched.remove(&path);
+                    changes.push((path, Change::Copy(files.owner(new))));
+                }
+                Case::Outdated(owner) => {
+                    self.fetched.remove(&path);
+                    changes.push((path, Change::Copy(owner)));
+                }
+                Case::Edited(owner) => {
+                    self.fetched.insert(path.clone(), new.content);
+                    changes.push((path, Change::Copy(owner)));
+                }
                 Case::Current(owner) if file.needs_owner(owner) => changes.push((path, Change::Give(owner))),
                 Case::Current(_) | Case::Kept => {}
-                Case::Fetched => drop(self.items.remove(&path)),
-                Case::Conflict => not_copied.push(path),
+                Case::Fetched => self.add_fetched(&path, new.content, recorded),
+                Case::Newer => {
+                    self.conflicts.remove(&path);
+                    skipped.newer.push(path);
+                }
+                Case::Conflict => skipped.not_copied.push(path),
             }
         }
-        self.origins.retain(|path, _| self.items.contains_key(path));
-        if history == History::Recorded {
-            self.conflicts.extend(not_copied.drain(..));
+        Ok(())
+    }
+
+    /// Whether a content of the volume stems from a container.
+    pub(super) fn is_written(&self, path: &Path, content: Content) -> bool {
+        self.fetched.contains_key(path) || self.items.get(path).is_none_or(|item| item.content != content)
+    }
+
+    /// Records that the project has a container's version of a file, in place of the `supplied` one.
+    pub(super) fn add_fetched(&mut self, path: &Path, content: Content, supplied: Option<Item>) {
+        let replaced = self.fetched.insert(path.to_owned(), content);
+        for old in supplied.map(|item| item.content).into_iter().chain(replaced).filter(|old| *old != content)
+        {
+            self.add_earlier(path, old);
         }
-        Ok((changes, Skipped { not_copied, not_removed }))
+    }
+
+    fn add_earlier(&mut self, path: &Path, content: Content) {
+        let contents = self.earlier.entry(path.to_owned()).or_default();
+        contents.retain(|other| *other != content);
+        contents.push(content);
+        contents.drain(..contents.len().saturating_sub(MAX_EARLIER));
+    }
+
+    /// Returns `None` if no fetch has a bearing on the file.
+    fn classify_fetched(
+        &self,
+        files: ProjectFiles<'_>,
+        file: Versions<'_>,
+        look: Look<'_>,
+    ) -> io::Result<Option<Case>> {
+        let Versions { path, new, present, .. } = file;
+        let Some(&fetched) = self.fetched.get(path).filter(|_| file.is_edited()) else { return Ok(None) };
+        let is_edit = new.content != Content::Folder
+            && self.earlier.get(path).is_none_or(|contents| !contents.contains(&new.content));
+        Ok(match present.map(|(item, _)| item) {
+            None if files.is_only_file(path, new) => None,
+            Some(item) if item.content == new.content => Some(Case::Fetched),
+            _ if new.content == fetched => Some(Case::Newer),
+            Some(item) if item.content == fetched => {
+                let is_safe =
+                    is_edit && !is_foreign_journal(path, &[]) && !has_live_journal(path, &self.items, look)?;
+                Some(if is_safe { Case::Edited(item.owner) } else { Case::Conflict })
+            }
+            Some(_) | None => None,
+        })
     }
 
     fn history(&self, files: ProjectFiles<'_>, offered: &Listing, look: Look<'_>) -> io::Result<History> {
@@ -250,7 +381,7 @@ impl Record {
         files: ProjectFiles<'_>,
         offered: &Listing,
         look: Look<'_>,
-    ) -> io::Result<(Changes, Vec<PathBuf>)> {
+    ) -> io::Result<Merge> {
         let filled: BTreeSet<&Path> =
             offered.iter().filter(is_content).flat_map(|(path, _)| path.ancestors()).collect();
         let missing = self
@@ -258,6 +389,7 @@ impl Record {
             .iter()
             .filter(|(path, _)| path.starts_with(files.path) && !offered.contains_key(*path));
         let (mut changes, mut kept) = (Changes::new(), Vec::<PathBuf>::new());
+        let mut refused_removals = Vec::new();
         for (path, old) in missing.map(|(path, item)| (path.clone(), *item)).collect::<Vec<_>>() {
             let is_deleted = match (self.origins.get(&path), files.checkout) {
                 (Some(Origin::Tracked), checkout) => checkout.is_some() || !filled.is_empty(),
@@ -269,16 +401,22 @@ impl Record {
                 }
             };
             let leftover = match look(&path)? {
-                None => Leftover::Gone,
-                Some((present, _)) if present.content != old.content => Leftover::MayBeData,
-                Some(_) if is_deleted && !is_foreign_journal(&path, &[]) => Leftover::Deleted,
-                Some(_) => Leftover::MayBeData,
+                None => Leftover::Forgotten,
+                Some(_) if self.fetched.contains_key(&path) => Leftover::Forgotten,
+                Some(_) if !is_deleted => Leftover::MayBeData,
+                Some((present, _)) if present.content != old.content => Leftover::Conflict,
+                Some(_) if is_foreign_journal(&path, &[]) => Leftover::Conflict,
+                Some(_) => Leftover::Deleted,
             };
             match leftover {
-                Leftover::Gone => drop(self.items.remove(&path)),
+                Leftover::Forgotten => drop(self.items.remove(&path)),
                 Leftover::Deleted => {
                     self.items.remove(&path);
                     changes.push((path, Change::Remove));
+                }
+                Leftover::Conflict => {
+                    refused_removals.push(path.clone());
+                    kept.push(path);
                 }
                 Leftover::MayBeData if kept.last().is_some_and(|folder| path.starts_with(folder)) => {}
                 Leftover::MayBeData => kept.push(path),
@@ -286,7 +424,8 @@ impl Record {
         }
         // Folders are removed after their content.
         changes.reverse();
-        Ok((changes, kept))
+        let skipped = Skipped { not_removed: kept, ..Skipped::default() };
+        Ok(Merge { changes, skipped, cases: Vec::new(), refused_removals })
     }
 
     /// Returns pairs of a description and a path, each of which ends with a null byte.
@@ -298,10 +437,21 @@ impl Record {
             Origin::Untracked(None) => pair("untracked", path),
             Origin::Untracked(Some(id)) => pair(&format!("untracked {id}"), path),
         });
+        let version = |kind, content, path: &Path| pair(&format!("{kind} {}", encode_content(content)), path);
+        let fetched = self.fetched.iter().map(|(path, content)| version("fetched", *content, path));
+        let earlier = self
+            .earlier
+            .iter()
+            .flat_map(|(path, all)| all.iter().map(move |content| version("earlier", *content, path)));
+        let withheld = self.withheld.iter().map(|(path, item)| {
+            pair(&format!("withheld {}", item.map(encode_item).unwrap_or_default()), path)
+        });
         adopted
             .into_iter()
             .chain(mounts)
             .chain(origins)
+            .chain(fetched.chain(earlier).chain(withheld))
+            .chain(self.saved.iter().map(|path| pair("saved", path)))
             .chain(self.conflicts.iter().map(|path| pair("conflict", path)))
             .chain([encode_items(&self.items)])
             .flatten()
@@ -323,6 +473,15 @@ impl Record {
                     record.origins.insert(path, Origin::Untracked(id.first().map(|id| (*id).to_owned())));
                 }
                 ["conflict"] => drop(record.conflicts.insert(path)),
+                // Agents below feature level 24 skip these four.
+                ["fetched", ref words @ ..] => {
+                    record.fetched.extend(decode_content(words).map(|content| (path, content)))
+                }
+                ["earlier", ref words @ ..] => {
+                    record.earlier.entry(path).or_default().extend(decode_content(words))
+                }
+                ["withheld", ref words @ ..] => drop(record.withheld.insert(path, decode_item(words))),
+                ["saved"] => drop(record.saved.insert(path)),
                 ["mount", hash] => record.mounts.extend(hash.parse().map(|hash| (path, hash))),
                 ref words => record.items.extend(decode_item(words).map(|item| (path, item))),
             }
@@ -427,27 +586,34 @@ fn pair(text: &str, path: &Path) -> Vec<u8> {
 }
 
 fn encode_items(items: &Listing) -> Vec<u8> {
-    let encode = |(path, Item { content, owner: Owner { uid, gid, mode } }): (&PathBuf, &Item)| {
-        let content = match content {
-            Content::File(hash) => format!("file {hash}"),
-            Content::Link(hash) => format!("link {hash}"),
-            Content::Folder | Content::Other => "folder".to_owned(),
-        };
-        pair(&format!("{uid} {gid} {mode} {content}"), path)
-    };
-    items.iter().flat_map(encode).collect()
+    items.iter().flat_map(|(path, item)| pair(&encode_item(*item), path)).collect()
+}
+
+fn encode_item(Item { content, owner: Owner { uid, gid, mode } }: Item) -> String {
+    format!("{uid} {gid} {mode} {}", encode_content(content))
+}
+
+fn encode_content(content: Content) -> String {
+    match content {
+        Content::File(hash) => format!("file {hash}"),
+        Content::Link(hash) => format!("link {hash}"),
+        Content::Folder | Content::Other => "folder".to_owned(),
+    }
 }
 
 fn decode_item(words: &[&str]) -> Option<Item> {
     let [uid, gid, mode, content @ ..] = words else { return None };
-    let content = match content {
-        ["file", hash] => Content::File(hash.parse().ok()?),
-        ["link", hash] => Content::Link(hash.parse().ok()?),
-        ["folder"] => Content::Folder,
-        _ => return None,
-    };
     Some(Item {
-        content,
+        content: decode_content(content)?,
         owner: Owner { uid: uid.parse().ok()?, gid: gid.parse().ok()?, mode: mode.parse().ok()? },
     })
+}
+
+fn decode_content(words: &[&str]) -> Option<Content> {
+    match words {
+        ["file", hash] => hash.parse().ok().map(Content::File),
+        ["link", hash] => hash.parse().ok().map(Content::Link),
+        ["folder"] => Some(Content::Folder),
+        _ => None,
+    }
 }
