@@ -354,8 +354,16 @@ fn commands_say_where_files_and_shared_replicas_differ_from_docker() {
     shop.says(
         "echo b >conf; wharf compose restart",
         0,
-        &["./conf has changes that are not deployed", "up -d db"],
+        &["./conf has changes that are not deployed", "up -d db", "restart --deploy"],
     );
+    for (edit, command, seen) in [
+        ("b", "echo n | script -qec 'wharf compose restart' /dev/null", "a"),
+        ("b", "echo y | script -qec 'wharf compose restart' /dev/null", "b"),
+        ("c", "wharf compose restart --deploy", "c"),
+    ] {
+        shop.ok(&format!("echo {edit} >conf; {command}"));
+        assert_eq!(shop.ok("wharf exec db -- cat /conf").trim(), seen, "{command}");
+    }
     shop.says("wharf compose run --rm db sh -c :", 0, &["do not reach ./data"]);
     for verb in ["stop", "kill", "pause", "rm -sf", "down"] {
         shop.says(&format!("wharf compose {verb} exporter"), 1, &["shares its replica with db"]);

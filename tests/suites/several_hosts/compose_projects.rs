@@ -117,6 +117,20 @@ fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
     assert_eq!(shop.ok(look), "w\n3\nw\nw\n33:34,600\n");
     shop.ok("wharf cp acme.json app:/acme.json; echo 4 >acme.json; wharf up -d");
     assert_eq!(shop.ok("wharf exec app -- cat /acme.json"), "4\n");
+
+    let out = "wharf exec app -- sh -c 'cat /out/*'";
+    shop.ok("wharf volume cp dir--out dump out; echo edited >out/dump; wharf up -d");
+    assert_eq!(shop.ok(out), "3\nedited\n");
+    shop.ok(
+        "wharf exec app -- sh -c 'echo later >/out/dump'; wharf down; echo saved | tee out/conf out/dump",
+    );
+    let import = "wharf volume import shop/dir--out FOLDER --replace";
+    for command in ["run --rm app sh -c :", "up -d"] {
+        shop.says(&format!("wharf compose {command}"), 0, &["/out has taken none", import]);
+    }
+    assert_eq!(shop.ok(out), "3\nlater\n");
+    shop.ok(&import.replace("FOLDER", "out"));
+    shop.wait_for(out, "saved\nsaved\n");
     hosts.end();
 }
 

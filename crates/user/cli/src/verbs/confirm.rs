@@ -12,15 +12,20 @@ use crate::{
 
 /// Fails unless the user agrees on a terminal.
 pub(super) fn confirm() -> Result<(), Failure> {
+    match agrees("Continue?")? {
+        true => Ok(()),
+        false => Err(Failure::new("nothing was changed").help("--yes carries out this plan")),
+    }
+}
+
+/// Asks a question on a terminal. The default answer, and that of scripts, is no.
+pub(super) fn agrees(question: &str) -> Result<bool, Failure> {
     let mut answer = String::new();
     if stdin().is_terminal() {
-        prompt("Continue? [y/N] ");
+        prompt(&format!("{} [y/N] ", one_line(question)));
         stdin().read_line(&mut answer).or_fail("the answer cannot be read")?;
     }
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new("nothing was changed").help("--yes carries out this plan")),
-    }
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Whether a person can answer questions, and has not declined them.

@@ -415,15 +415,29 @@ fn first_waiting(waiting_on: &[Waiting]) -> Option<String> {
     })
 }
 
+/// Whether nodes copy files into volumes of a service. They report conflicts as soon as a replica has started.
+pub fn has_project_files(service: &Service) -> bool {
+    let mut containers = service.spec.template.containers();
+    containers.any(|container| container.mounts.iter().any(|mount| container.is_copied_into_volume(mount)))
+}
+
 /// Returns warnings of nodes about ready replicas, for example that nothing is mounted at a volume of the image,
-/// and about nodes that global services leave out.
+/// about running ones with project files, and about nodes that global services leave out.
 pub fn warnings(answer: &ClusterStatus) -> String {
     let mut messages = BTreeSet::new();
     for service in &answer.services {
         let observed = service.replicas.iter().filter_map(|view| view.observed.as_ref());
-        let ready =
-            observed.filter(|seen| seen.ready_since.is_some() || seen.phase == model::Phase::Completed);
-        let notes = ready.filter_map(|observed| observed.message.as_deref());
+        // The message of an unready replica may only say that its first probe is pending.
+        let is_about_volume =
+            |seen: &model::Observed| seen.message.as_ref().is_some_and(|text| text.contains("volume"));
+        let with_notes = observed.filter(|seen| {
+            seen.ready_since.is_some()
+                || seen.phase == model::Phase::Completed
+                || seen.phase == model::Phase::Running
+                    && has_project_files(&service.service)
+                    && is_about_volume(seen)
+        });
+        let notes = with_notes.filter_map(|observed| observed.message.as_deref());
         let run = service.service.runs.last_success().filter(|run| run.revision == service.service.revision);
         let notes = notes.chain(run.and_then(|run| run.end.as_ref()?.reason.as_deref()));
         messages.extend(notes.map(|text| (&service.service.key, text)));

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use model::{Millis, observed::signal_number};
 
 use super::{Services, Timeout, deploy::read_grace};
-use crate::args::target::Target;
+use crate::args::{Consent, target::Target};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Lifecycle {
@@ -40,6 +40,11 @@ pub enum Lifecycle {
         /// Wait until the replicas are available
         #[arg(long)]
         wait: bool,
+        /// Deploy the services whose mounted files have changed, as `up` does, and restart the others
+        #[arg(long)]
+        deploy: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Kill containers, or send their programs a signal
     Kill {

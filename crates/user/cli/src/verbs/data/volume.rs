@@ -66,7 +66,7 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
         Volume::Cp { name, path, folder } => {
             let key = find(client, global, &name).await?.volume.key;
-            files::copy(client, files::Files(&key, None), &path, &folder).await?;
+            files::fetch(client, global, &key, &path, &folder).await?;
         }
         Volume::Convert { name } => {
             let found = find(client, global, &name).await?;

@@ -1,6 +1,7 @@
 //! `wharf compose stop`, `start`, `restart`, `kill`, `pause` and `unpause`.
 
 mod containers;
+mod edits;
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use model::Operation;
 
 use self::containers::SIGKILL;
 pub use self::containers::{Containers, Setback};
-use super::{Project, members::Effect, mounted};
+use super::{Project, members::Effect, mounted::Changes};
 use crate::{
     args::{
         Waiting,
@@ -25,7 +26,7 @@ use crate::{
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, Failure> {
-    check_differences(&mut project, &verb).await?;
+    let changes = check_differences(&mut project, &verb).await?;
     let mut named = Vec::new();
     for target in verb.targets() {
         // As under Docker, a service of the files without containers is no error.
@@ -35,8 +36,12 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
         }
     }
     let orphans = matches!(verb, Lifecycle::Kill { remove_orphans: true, .. });
-    let (whole, global) =
-        (verb.targets().is_empty().then(|| project.whole(orphans)).transpose()?, &project.global);
+    let whole = verb.targets().is_empty().then(|| project.whole(orphans)).transpose()?;
+    let (deployed, code) = edits::deploy_if_wanted(&mut project, &verb, changes, whole.as_ref()).await?;
+    if code != Code::Done {
+        return Ok(code);
+    }
+    let global = &project.global;
     let namespaces = named.iter().map(|key| &key.namespace).chain([&global.namespace]);
     let mut containers = Containers::read(&mut project.client, namespaces).await?;
     let chosen = match whole {
@@ -68,11 +73,13 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
             containers.limit((wait_timeout > 0).then(|| Duration::from_secs(wait_timeout.into())));
             let chosen = containers.order.with_dependencies(chosen);
             let awaited = if wait { chosen.clone() } else { Keys::new() };
-            exit_code(containers.start(&chosen, awaited).await)?
+            let code = exit_code(containers.start(&chosen, awaited).await)?;
+            edits::warn_of_conflicts(containers.client, &project.services, &chosen).await;
+            code
         }
         Lifecycle::Restart { no_deps, timeout, wait, .. } => {
             let chosen = if no_deps { chosen } else { containers.restart_order.with_dependents(chosen) };
-            restart(containers, &chosen, timeout, wait).await?
+            restart(containers, &(&chosen - &deployed), timeout, wait).await?
         }
         Lifecycle::Kill { signal, .. } => exit_code(containers.kill(&chosen, signal).await)?,
         Lifecycle::Pause { .. } => exit_code(containers.set_paused(&chosen, Operation::Pause).await)?,
@@ -86,8 +93,8 @@ pub fn exit_code(result: Result<(), Setback>) -> Result<Code, Failure> {
     Ok(Setback::reported(result)?.map_or(Code::Done, Code::from))
 }
 
-/// Says where the result will differ from that under Docker, or refuses the command.
-async fn check_differences(project: &mut Project, verb: &Lifecycle) -> Result<(), Failure> {
+/// Says where the result will differ from that under Docker, or refuses the command. Returns the edits that it misses.
+async fn check_differences(project: &mut Project, verb: &Lifecycle) -> Result<Changes, Failure> {
     let (effect, reads_files) = match verb {
         Lifecycle::Start { .. } | Lifecycle::Restart { .. } => (Effect::Starts, true),
         Lifecycle::Unpause { .. } => (Effect::Starts, false),
@@ -96,10 +103,7 @@ async fn check_differences(project: &mut Project, verb: &Lifecycle) -> Result<()
         Lifecycle::Kill { signal, .. } => (Effect::Halts, *signal != SIGKILL),
     };
     project.check_members(verb.targets(), effect)?;
-    if reads_files {
-        mounted::warn_of_changes(project, verb.targets()).await;
-    }
-    Ok(())
+    Ok(if reads_files { Changes::find(project, verb.targets()).await } else { Changes::default() })
 }
 
 async fn restart(

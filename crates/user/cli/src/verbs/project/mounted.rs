@@ -4,6 +4,7 @@ use std::{
     fs::File,
     io::{self, BufReader, Read as _},
     path::{Path, PathBuf},
+    time::Instant,
 };
 
 use client::{
@@ -11,7 +12,7 @@ use client::{
     deploy::{Deployment, Ownership},
     text::shell_word,
 };
-use model::{Mount, MountedValues, ReplicaTemplate, Service, ServiceKey};
+use model::{Mount, MountedValues, ReplicaTemplate, Service, ServiceKey, Slot};
 use proto::v1;
 
 use super::Project;
@@ -20,7 +21,7 @@ use crate::{
     exit::{Failure, OrFail as _},
     manifests::{self, Dependencies, Input},
     output::warn_of,
-    verbs::{containers::cp::Container, deploy::apply::local_data::shown},
+    verbs::{containers::cp::Container, data::volume::files, deploy::apply::local_data::shown},
 };
 
 /// Warns about mounts whose local files have changed since the deploy. Refuses a command that names such a file, because
@@ -39,7 +40,7 @@ pub(super) async fn check_exec(
     if input.select(&named, Dependencies::Omitted).is_err() {
         return Ok(());
     }
-    let changed = changed_targets(&mut project.client, &input, &running).await;
+    let changed = changed_targets(&mut project.client, &input, &running).await.unwrap_or_default();
     for (mount, source) in sources(&input, &key) {
         let is_sent = running.mounts().any(|own| own.target() == mount && own.has_files());
         if is_sent && !changed.iter().any(|changed| changed == mount) {
@@ -59,26 +60,50 @@ pub(super) async fn check_exec(
     Ok(())
 }
 
-/// Warns about the changed files that these services, or all, lack. Only a new replica can get them.
-pub(super) async fn warn_of_changes(project: &mut Project, named: &[Target]) {
-    let services = Vec::from_iter(project.select(named).into_iter().map(|found| found.service.clone()));
-    let Some(whole) = translate(project, services.iter().map(|service| &*service.spec.template), named)
-    else {
-        return;
-    };
-    for Service { key, spec, .. } in &services {
-        let mut input = whole.clone();
-        if sources(&whole, key).next().is_none()
-            || input.select(&[key.name.clone().into()], Dependencies::Omitted).is_err()
-        {
-            continue;
+/// The local changes that deployed services lack. Only a new replica can get them.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The service, the target and the local path of each changed mount.
+    mounts: Vec<(ServiceKey, String, PathBuf)>,
+    /// The services that cannot be compared, because their dry run was refused.
+    pub(super) unknown: Vec<ServiceKey>,
+}
+
+impl Changes {
+    /// Compares the mounts of these services, or of all.
+    pub(super) async fn find(project: &mut Project, named: &[Target]) -> Changes {
+        let mut changes = Changes::default();
+        let services = Vec::from_iter(project.select(named).into_iter().map(|found| found.service.clone()));
+        let Some(whole) = translate(project, services.iter().map(|service| &*service.spec.template), named)
+        else {
+            return changes;
+        };
+        for Service { key, spec, .. } in &services {
+            let mut input = whole.clone();
+            if sources(&whole, key).next().is_none()
+                || input.select(&[key.name.clone().into()], Dependencies::Omitted).is_err()
+            {
+                continue;
+            }
+            let Some(changed) = changed_targets(&mut project.client, &input, &spec.template).await else {
+                changes.unknown.push(key.clone());
+                continue;
+            };
+            let mounts =
+                sources(&input, key).filter(|(mount, _)| changed.iter().any(|target| target == mount));
+            changes
+                .mounts
+                .extend(mounts.map(|(mount, source)| (key.clone(), mount.to_owned(), source.to_owned())));
         }
-        let changed = changed_targets(&mut project.client, &input, &spec.template).await;
-        for (mount, source) in
-            sources(&input, key).filter(|(mount, _)| changed.iter().any(|target| target == mount))
-        {
-            warn_of_change(key, mount, source);
-        }
+        changes
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = ServiceKey> {
+        self.mounts.iter().map(|(key, ..)| key.clone())
+    }
+
+    pub(super) fn warn(&self) {
+        self.mounts.iter().for_each(|(key, mount, source)| warn_of_change(key, mount, source));
     }
 }
 
@@ -88,6 +113,46 @@ fn warn_of_change(key: &ServiceKey, mount: &str, source: &Path) {
         "{source} has changes that are not deployed, so {name} has the earlier files at {mount}; \
          `wharf compose up -d {name}` deploys them"
     )]);
+}
+
+/// Records a copy from a container to `local` as a fetch, if it has landed at the local source of its mount.
+pub(super) async fn record_fetch(
+    project: &mut Project,
+    target: &Target,
+    path: &str,
+    local: &Path,
+    began: Instant,
+) {
+    let inside = Path::new(path).file_name().map(|name| local.join(name));
+    let landed =
+        inside.filter(|inside| !path.ends_with("/.") && inside.exists()).unwrap_or_else(|| local.to_owned());
+    if let Some((volume, part, source)) = place_in_volume(project, target, Path::new(path))
+        && files::is_same_place(&source, &landed)
+    {
+        files::record_fetch(&mut project.client, &volume, &part.to_string_lossy(), began).await;
+    }
+}
+
+/// Returns the volume that has a path of a container, the path in that volume, and the local path that supplies it.
+fn place_in_volume(
+    project: &Project,
+    target: &Target,
+    path: &Path,
+) -> Option<(model::VolumeKey, PathBuf, PathBuf)> {
+    let Service { key, spec, .. } = &project.find(target)?.0.service;
+    let around =
+        spec.template.mounts().filter(|mount| mount.volume().is_some() && path.starts_with(mount.target()));
+    let mount = around.max_by_key(|mount| mount.target().len())?;
+    let Mount::Volume { name, sub_path, .. } = mount else { return None };
+    let input = translate(project, [&*spec.template], &[key.name.clone().into()])?;
+    let (_, source) = sources(&input, key).find(|(target, _)| *target == mount.target())?;
+    let below = path.strip_prefix(mount.target()).ok()?;
+    let volume = spec.template.volume_key(key, target.slot.and_then(Slot::new).unwrap_or(Slot::FIRST), name);
+    Some((
+        volume,
+        Path::new(sub_path.as_deref().unwrap_or_default()).join(below),
+        source.iter().chain(below).collect(),
+    ))
 }
 
 /// Reads the files of the project, unless none of these templates mounts any.
@@ -154,8 +219,12 @@ fn named_paths<'a>(
     })
 }
 
-/// Returns the targets of the mounts that a deploy would give other files. A refused dry run shows none.
-async fn changed_targets(client: &mut Client, input: &Input, running: &ReplicaTemplate) -> Vec<String> {
+/// Returns the targets of the mounts that a deploy would give other files. `None` if the dry run is refused.
+async fn changed_targets(
+    client: &mut Client,
+    input: &Input,
+    running: &ReplicaTemplate,
+) -> Option<Vec<String>> {
     let mut input = input.clone();
     crate::verbs::deploy::apply::owners::keep(&mut input, |_| Some(running));
     let mut manifests = input.manifests.clone();
@@ -167,9 +236,7 @@ async fn changed_targets(client: &mut Client, input: &Input, running: &ReplicaTe
     }
     let images = input.manifests.services().flat_map(|service| service.spec.template.images());
     let assumed = Vec::from_iter(images.map(|image| image.reference.clone()));
-    let Ok(planned) = Deployment::plan(client, manifests, &Ownership::default(), None, &assumed).await else {
-        return Vec::new();
-    };
+    let planned = Deployment::plan(client, manifests, &Ownership::default(), None, &assumed).await.ok()?;
     let specs = planned.plan.declared_services().filter_map(|service| service.resolved.as_ref());
     let is_changed = |new: &&Mount| {
         running
@@ -178,7 +245,7 @@ async fn changed_targets(client: &mut Client, input: &Input, running: &ReplicaTe
             .all(|old| !has_same_files(old, new))
     };
     let mounts = specs.flat_map(|spec| spec.template.mounts()).filter(|mount| mount.has_files());
-    mounts.filter(is_changed).map(|mount| mount.target().to_owned()).collect()
+    Some(mounts.filter(is_changed).map(|mount| mount.target().to_owned()).collect())
 }
 
 fn has_same_files(old: &Mount, new: &Mount) -> bool {

@@ -1,8 +1,8 @@
 //! `wharf compose cp`: like `wharf cp`, with Docker's choice of replicas and its tar archives in pipes.
 
-use std::{io, path::Path};
+use std::{io, path::Path, time::Instant};
 
-use super::{Project, containers};
+use super::{Project, containers, mounted};
 use crate::{
     args::{
         compose::{self as grammar, State},
@@ -37,7 +37,8 @@ pub(super) async fn cp(mut project: Project, args: grammar::Cp) -> Result<Code, 
     // Under Docker, relative paths begin at the root.
     let path = format!("/{}", path.trim_start_matches('/'));
     let (client, local) = (&mut project.client, Path::new(local));
-    for slot in slots {
+    let began = Instant::now();
+    for &slot in &slots {
         let name = args.paths.container.clone().or(sidecar.clone());
         let container =
             Container::of(client, &project.global, Target { slot, ..target.clone() }, name).await?;
@@ -71,6 +72,9 @@ pub(super) async fn cp(mut project: Project, args: grammar::Cp) -> Result<Code, 
             }
             (false, false) => container.copy_out(client, &path, local.to_owned()).await?,
         }
+    }
+    if !is_upload {
+        mounted::record_fetch(&mut project, &Target { slot: slots[0], ..target }, &path, local, began).await;
     }
     Ok(Code::Done)
 }

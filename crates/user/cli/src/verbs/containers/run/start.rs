@@ -6,7 +6,10 @@ use client::{Client, query::StatusQuery, status::ServiceView, text::one_line, wa
 use model::{ContainerObserved, Phase, ReplicaId, RunNumber, ServiceKey, Unplaceable, WaitingOn};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{exit::Failure, output::report};
+use crate::{
+    exit::Failure,
+    output::{report, warn_of},
+};
 
 /// How long to wait for the container, including the transfer of its image.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -47,7 +50,13 @@ async fn follow(
         let status = status?;
         let found = status.service(key).ok_or_else(|| failed(format!("{key} was deleted")))?;
         match judge(found) {
-            Progress::Runs(replica) => return Ok(replica),
+            Progress::Runs(replica) => {
+                if client::wait::rollouts::has_project_files(&found.service) {
+                    let own = found.attempts.iter().find(|attempt| attempt.replica.id == replica);
+                    warn_of(own.and_then(|attempt| attempt.observed.as_ref()?.message.as_ref()).as_slice());
+                }
+                return Ok(replica);
+            }
             Progress::Ended(reason) => return Err(failed(reason)),
             Progress::Unplaceable(reason) => {
                 let patience = client::wait::rollouts::unplaceable(&reason).patience;

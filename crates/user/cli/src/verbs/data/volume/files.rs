@@ -1,6 +1,6 @@
 //! `wharf volume files` and `wharf volume cp`: read single files of a volume, whether or not a replica runs.
 
-use std::{io, path::Path};
+use std::{io, path::Path, time::Instant};
 
 use bytes::Bytes;
 use client::{Client, display, levels::require_level, text::one_line};
@@ -12,9 +12,10 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 use crate::{
-    args::ListOptions,
+    args::{Global, ListOptions, ProjectFiles},
     exit::{Failure, OrFail as _},
-    output::{format::List, table::Table},
+    manifests,
+    output::{format::List, table::Table, warn_of},
     verbs::containers::cp::archive::Chunks,
 };
 
@@ -27,7 +28,8 @@ pub async fn list(
     path: &str,
     options: &ListOptions,
 ) -> Result<(), Failure> {
-    let mut answer = read(client, from, v1::VolumePart { path: normalized(path), only_list: true }).await?;
+    let part = v1::VolumePart { path: normalized(path), only_list: true };
+    let mut answer = read(client, from, part).await?;
     let mut bytes = Vec::new();
     while let Some(message) = answer.message().await? {
         bytes.extend(message.chunk);
@@ -51,6 +53,50 @@ pub async fn list(
         json: Json::Array(files.iter().map(view).collect()),
         table: Table::new(&["PATH", "BYTES", "OWNER", "MODE", "MODIFIED"], files.iter().map(row).collect()),
     })
+}
+
+/// Like [`copy`] for the present files, and records the fetch if they land at their place in this folder's project.
+pub async fn fetch(
+    client: &mut Client,
+    global: &Global,
+    key: &VolumeKey,
+    path: &str,
+    to: &Path,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    copy(client, Files(key, None), path, to).await?;
+    let translate = || manifests::translate_if_valid(global, &ProjectFiles::default(), &[]);
+    let Some(input) = compose::is_folder_volume(&key.name).then(translate).flatten() else { return Ok(()) };
+    let mut folders = input.projects.iter().flat_map(|project| &project.data_folders);
+    let source = folders.find(|folder| folder.volume == key.name).map(|folder| folder.path.as_path());
+    // The volume of a single file stands for the folder of that file.
+    let top = source.and_then(|source| if source.is_file() { source.parent() } else { Some(source) });
+    let path = normalized(path);
+    let parent = Path::new(&path).parent().unwrap_or(Path::new(""));
+    if top.is_some_and(|top| is_same_place(&top.join(parent), to)) {
+        record_fetch(client, key, &path, began).await;
+    }
+    Ok(())
+}
+
+pub fn is_same_place(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
+
+/// Tells the node of a volume that the project has the files at a path, so that a deploy may replace them with edits.
+pub async fn record_fetch(client: &mut Client, key: &VolumeKey, path: &str, began: Instant) {
+    let record = async {
+        // Agents below feature level 24 refuse a path with the age of a fetch.
+        let path = format!("{}\0{}", normalized(path), began.elapsed().as_millis());
+        let part = v1::VolumePart { path, only_list: true };
+        read(client, Files(key, None), part).await?.message().await.map_err(Failure::from)
+    };
+    if let Err(failure) = record.await {
+        warn_of(&[format!(
+            "deploys will take edits of these files for conflicts: {}",
+            failure.error().message
+        )]);
+    }
 }
 
 /// Copies a file or folder into a local folder, which is created if it is missing.

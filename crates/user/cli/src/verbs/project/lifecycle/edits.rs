@@ -1,0 +1,92 @@
+//! Edits of mounted files, which a restarted program reads under Docker. Here they need a deploy, which `restart` offers.
+
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    status::ServiceView,
+    wait::rollouts,
+};
+
+use super::Keys;
+use crate::{
+    args::{
+        self,
+        compose::{Lifecycle, Services},
+    },
+    exit::{Code, Failure},
+    manifests,
+    output::{eprint, report},
+    verbs::{
+        confirm::{agrees, is_asked},
+        project::{
+            Mode, Project,
+            mounted::Changes,
+            up::{self, Dialect},
+        },
+    },
+};
+
+/// Deploys the changed services if the user of `restart` wants that, or else warns. Returns the deployed ones and the
+/// result. `whole` has the services of a command without names.
+pub(super) async fn deploy_if_wanted(
+    project: &mut Project,
+    verb: &Lifecycle,
+    changes: Changes,
+    whole: Option<&Keys>,
+) -> Result<(Keys, Code), Failure> {
+    let nothing = Ok((Keys::new(), Code::Done));
+    let &Lifecycle::Restart { deploy, consent, wait, timeout, .. } = verb else {
+        changes.warn();
+        return nothing;
+    };
+    let mut changed = Keys::from_iter(changes.services());
+    if deploy {
+        // Invalid files and refusals must not pass for an absence of changes.
+        manifests::read_project_for(&project.global, &project.files, verb.targets())?;
+        changed.extend(changes.unknown);
+    } else {
+        changes.warn();
+    }
+    changed.retain(|key| whole.is_none_or(|whole| whole.contains(key)));
+    if changed.is_empty() {
+        return nothing;
+    }
+    let names = Vec::from_iter(changed.iter().map(|key| key.name.as_str())).join(", ");
+    let question = format!("Deploy {names} from the local files, in new containers?");
+    if !(deploy || is_asked(consent) && agrees(&question)?) {
+        eprint("note: `wharf compose restart --deploy` deploys changed files\n");
+        return nothing;
+    }
+    project.check_names(verb.targets()).await?;
+    let services = Services { named: changed.iter().map(|key| key.name.clone().into()).collect() };
+    let mut args = args::Up {
+        services,
+        project: project.files.clone(),
+        no_deps: true,
+        wait,
+        timeout,
+        ..Default::default()
+    };
+    args.creation.consent = consent;
+    // The programs start again even if the deploy finds no difference.
+    args.creation.force_recreate = true;
+    let input = up::read(&project.global, &mut args)?;
+    Ok((changed, up::deploy(&mut project.client, input, &args, Dialect::Compose, Mode::Apply).await?))
+}
+
+/// Prints the conflicts of containers that were only created `before`, and have got their files with this start. The
+/// start is over, so a failed request is ignored.
+pub(super) async fn warn_of_conflicts(client: &mut Client, before: &[ServiceView], started: &Keys) {
+    let is_first_start = |found: &&ServiceView| {
+        let mut observed = found.replicas.iter().filter_map(|view| view.observed.as_ref());
+        started.contains(&found.service.key)
+            && rollouts::has_project_files(&found.service)
+            && observed.all(|seen| seen.timeline.started.is_none())
+    };
+    let keys = Vec::from_iter(before.iter().filter(is_first_start).map(|found| &found.service.key));
+    if !keys.is_empty()
+        && let Ok(status) = query::status(client, StatusQuery::named(keys)).await
+    {
+        report(&rollouts::warnings(&status));
+    }
+}
