@@ -7,6 +7,7 @@
 
 mod processes;
 mod rules;
+mod script;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,7 +93,8 @@ impl Stop {
         let before = self.rules.progress.clone();
         let pids = self.target.groups.processes()?;
         let tree = processes::tree(&self.target.first, &pids, before.signal)?;
-        let Next { suspend, signal, resume, kill, again_at_ms } = self.rules.look(now_ms, &tree);
+        let Next { suspend, signal, terminate, abort, resume, kill, again_at_ms } =
+            self.rules.look(now_ms, &tree);
         if self.rules.progress != before {
             // Written before the signals are sent: a repeated signal can cause damage, whereas a missing one only costs
             // time.
@@ -100,9 +102,13 @@ impl Stop {
         }
         // A frozen process could not use its grace period.
         self.target.groups.thaw()?;
-        for (receivers, number) in
-            [(suspend, libc::SIGSTOP), (signal, before.signal), (resume, libc::SIGCONT)]
-        {
+        for (receivers, number) in [
+            (suspend, libc::SIGSTOP),
+            (signal, before.signal),
+            (terminate, libc::SIGTERM),
+            (abort, libc::SIGKILL),
+            (resume, libc::SIGCONT),
+        ] {
             for id in receivers {
                 if let Some(process) = id.open()? {
                     sys::send_signal(process.as_fd(), number)?;

@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use super::rules::{Process, Reaction, Tree};
+use super::script;
 use crate::process_id::{ProcessId, Stat, is_gone};
 use crate::sys;
 
@@ -49,7 +50,11 @@ pub(super) fn tree(first: &ProcessId, pids: &[i32], signal: i32) -> io::Result<T
 }
 
 fn describe(pid: i32, stat: &Stat, children: &[i32], signal: i32) -> io::Result<Process> {
-    let reaction = reaction(&fs::read_to_string(format!("/proc/{pid}/status"))?, signal);
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let has_handler =
+        [signal, libc::SIGTERM].iter().any(|number| reaction(&status, *number) == Reaction::Handles);
+    let trap = (has_handler && is_shell(pid).unwrap_or(false)).then(|| script::trap(&script::read(pid)));
+    let reaction = reaction(&status, signal);
     let is_script = !children.is_empty() && is_shell(pid)?;
     let foreground = match is_script {
         false => Vec::new(),
@@ -62,7 +67,7 @@ fn describe(pid: i32, stat: &Stat, children: &[i32], signal: i32) -> io::Result<
             .collect(),
     };
     let id = ProcessId { pid, start: stat.start };
-    Ok(Process { age_ms: id.age_ms(), id, parent: stat.parent, reaction, is_script, foreground })
+    Ok(Process { age_ms: id.age_ms(), id, parent: stat.parent, reaction, is_script, trap, foreground })
 }
 
 fn reaction(status: &str, signal: i32) -> Reaction {

@@ -15,6 +15,11 @@
 //! ([`First::Follows`]). The kernel protects a PID 1 without a handler from the signal. Such a process is killed once
 //! the processes that it had started have ended, since nothing else could end it ([`First::Main`]). In both cases, a
 //! shell is suspended first. It would otherwise begin its next command, such as a new dump over the finished one.
+//!
+//! For the same reason, a shell that ignores the signal, as bash and ash do with SIGQUIT, is suspended before its program
+//! gets it, and ended after its children. A shell with a trap decides by itself whether it continues, unless it is known
+//! to do so ([`Trap::Returns`]). Its program then has half of the grace period to end by itself, so that the trap runs as
+//! under Docker. After that, the shell is suspended too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +53,14 @@ pub(super) enum Reaction {
     Ignores,
 }
 
+/// The effect of a shell's handler on its script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trap {
+    MayExit,
+    /// The script is a loop without any way out.
+    Returns,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) id: ProcessId,
@@ -55,6 +68,8 @@ pub(super) struct Process {
     pub(super) reaction: Reaction,
     /// Whether it is a shell with children.
     pub(super) is_script: bool,
+    /// The handler of a shell for the stop signal, or for SIGTERM if it ignores that.
+    pub(super) trap: Option<Trap>,
     /// The children that a shell waits for before it continues; empty for other processes.
     pub(super) foreground: Vec<i32>,
     pub(super) age_ms: u64,
@@ -98,6 +113,10 @@ impl Progress {
         Progress { signal, kind, first, main, signalled: BTreeSet::new(), postponed: BTreeSet::new() }
     }
 
+    fn is_suspended(&self, id: &ProcessId) -> bool {
+        self.postponed.iter().any(|(shell, _)| shell == id)
+    }
+
     /// Returns the processes whose end may require further steps.
     pub(super) fn awaited(&self) -> BTreeSet<&ProcessId> {
         let programs = self.postponed.iter().map(|(_, program)| program);
@@ -111,6 +130,10 @@ pub(super) struct Next {
     /// The shells that get SIGSTOP, before any process gets the signal.
     pub(super) suspend: Vec<ProcessId>,
     pub(super) signal: Vec<ProcessId>,
+    /// The suspended shells that ignore the signal and get SIGTERM, which runs their trap.
+    pub(super) terminate: Vec<ProcessId>,
+    /// The others of them, which get SIGKILL.
+    pub(super) abort: Vec<ProcessId>,
     /// The shells that get SIGCONT after the signal, which then ends them.
     pub(super) resume: Vec<ProcessId>,
     /// Whether no remaining process can end by itself.
@@ -189,6 +212,9 @@ impl Rules {
         }
         let ends_container = self.progress.kind == First::Follows;
         match process.reaction {
+            Reaction::Ignores if process.is_script || self.progress.is_suspended(&process.id) => {
+                self.visit_ignoring_shell(process, now_ms, tree, next)
+            }
             Reaction::Ignores => {
                 tree.children(&process.id).for_each(|child| self.visit(child, now_ms, tree, next))
             }
@@ -204,7 +230,8 @@ impl Rules {
                 self.signal(&process.id, next);
                 let foreground = tree.0.iter().filter(|other| process.foreground.contains(&other.id.pid));
                 for program in foreground {
-                    match program.age_ms.saturating_mul(2) >= process.age_ms {
+                    let is_lasting = program.age_ms.saturating_mul(2) >= process.age_ms;
+                    match is_lasting && process.trap != Some(Trap::Returns) {
                         true => self.visit(program, now_ms, tree, next),
                         false => drop(self.jobs.insert(program.id.clone(), now_ms + self.job_wait_ms)),
                     }
@@ -213,10 +240,50 @@ impl Rules {
         }
     }
 
+    /// Signals the children of a shell that ignores the signal. The script continues only while the stop affects none of
+    /// the programs that it waits for, as after `trap '' TERM`.
+    fn visit_ignoring_shell(&mut self, shell: &Process, now_ms: u64, tree: &Tree, next: &mut Next) {
+        let mut is_interrupted = self.progress.is_suspended(&shell.id);
+        for child in tree.children(&shell.id) {
+            let sent = next.signal.len();
+            self.visit(child, now_ms, tree, next);
+            let is_awaited = shell.foreground.is_empty() || shell.foreground.contains(&child.id.pid);
+            is_interrupted |= is_awaited && next.signal.len() > sent;
+        }
+        if !is_interrupted {
+            return;
+        }
+        // Background programs inherit that the signal is ignored, so they would never end.
+        let ending = tree.children(&shell.id).filter(|child| {
+            child.reaction != Reaction::Ignores
+                || shell.foreground.contains(&child.id.pid)
+                || self.progress.signalled.contains(&child.id)
+                || tree.children(&child.id).next().is_some()
+        });
+        let awaited = Vec::from_iter(ending.map(|child| (shell.id.clone(), child.id.clone())));
+        if !awaited.is_empty() {
+            next.suspend.push(shell.id.clone());
+            return self.progress.postponed.extend(awaited);
+        }
+        self.progress.signalled.insert(shell.id.clone());
+        match shell.trap {
+            Some(Trap::MayExit) => {
+                next.terminate.push(shell.id.clone());
+                next.resume.push(shell.id.clone());
+            }
+            Some(Trap::Returns) | None => next.abort.push(shell.id.clone()),
+        }
+    }
+
     fn visit_late_jobs(&mut self, now_ms: u64, tree: &Tree, next: &mut Next) {
         for (id, due) in std::mem::take(&mut self.jobs) {
             match tree.get(&id) {
-                Some(job) if due <= now_ms => self.visit(job, now_ms, tree, next),
+                Some(job) if due <= now_ms => {
+                    let shell = tree.0.iter().find(|other| other.id.pid == job.parent);
+                    let endless = shell.filter(|shell| shell.trap == Some(Trap::Returns));
+                    next.suspend.extend(endless.map(|shell| shell.id.clone()));
+                    self.visit(job, now_ms, tree, next);
+                }
                 Some(_) => {
                     next.look_again(due);
                     self.jobs.insert(id, due);
@@ -237,9 +304,9 @@ impl Rules {
     }
 
     fn signal(&mut self, id: &ProcessId, next: &mut Next) {
-        let Progress { kind, first, main, signalled, postponed, .. } = &mut self.progress;
+        let is_suspended = self.progress.is_suspended(id);
+        let Progress { kind, first, main, signalled, .. } = &mut self.progress;
         signalled.insert(id.clone());
-        let is_suspended = postponed.iter().any(|(shell, _)| shell == id);
         next.resume.extend(is_suspended.then(|| id.clone()));
         // Such an init forwards the signal, possibly as another one that it is configured with. A suspended shell has to
         // have it before it continues.

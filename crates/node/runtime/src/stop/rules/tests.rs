@@ -1,7 +1,7 @@
 use super::*;
 
 /// Parses processes: `PID<PARENT REACTION`, and for a shell `waits PID` with the program that it waits for. All have
-/// the same age, except those that are `young`.
+/// the same age, except those that are `young`. The trap of a shell `exits` or `returns`.
 fn tree(text: &str) -> Tree {
     let process = |line: &str| {
         let mut words = line.split_whitespace();
@@ -20,6 +20,9 @@ fn tree(text: &str) -> Tree {
             parent: parent.parse().unwrap(),
             reaction,
             is_script: more.contains(&"waits"),
+            trap: [("exits", Trap::MayExit), ("returns", Trap::Returns)]
+                .into_iter()
+                .find_map(|(word, trap)| more.contains(&word).then_some(trap)),
             foreground,
             age_ms,
         }
@@ -32,7 +35,13 @@ fn id(pid: i32) -> ProcessId {
 }
 
 fn words(next: &Next) -> String {
-    let sent = [("suspend", &next.suspend), ("signal", &next.signal), ("resume", &next.resume)];
+    let sent = [
+        ("suspend", &next.suspend),
+        ("signal", &next.signal),
+        ("terminate", &next.terminate),
+        ("abort", &next.abort),
+        ("resume", &next.resume),
+    ];
     let signal =
         sent.into_iter().flat_map(|(verb, ids)| ids.iter().map(move |id| format!("{verb} {}", id.pid)));
     let kill = next.kill.then(|| "kill".to_owned());
@@ -143,8 +152,8 @@ fn children_get_the_signal_in_place_of_a_process_that_ignores_it() {
     check(
         First::Waits,
         &[
-            (0, "1<0 handles, 2<1 ignores waits 3, 3<2 handles, 4<3 handles", "signal 3"),
-            (5, "1<0 handles, 2<1 ignores waits 5, 5<2 dies", "signal 5"),
+            (0, "1<0 handles, 2<1 ignores, 3<2 handles, 4<3 handles", "signal 3"),
+            (5, "1<0 handles, 2<1 ignores, 5<2 dies", "signal 5"),
             (9, "1<0 handles, 2<1 ignores", ""),
         ],
     );
@@ -212,4 +221,40 @@ fn another_agent_continues_without_signalling_twice() {
     // A process that the agent has not seen before may have got the signal, too.
     let mut late = Rules::resume(first.progress, 5_000);
     assert_eq!(words(&late.look(3, &tree("1<0 handles, 3<1 handles"))), "again at 1003");
+}
+
+#[test]
+fn a_shell_that_ignores_the_signal_is_ended_before_its_next_command() {
+    let waiting = "1<0 ignores waits 2, 2<1 handles, 3<1 ignores";
+    check(
+        First::Main,
+        &[
+            (0, waiting, "suspend 1, signal 2"),
+            (5, waiting, "suspend 1"),
+            (9, "1<0 ignores waits, 3<1 ignores", "abort 1"),
+        ],
+    );
+    // A trap for SIGTERM or EXIT runs, and its commands get no signal.
+    check(
+        First::Main,
+        &[
+            (0, "1<0 ignores exits waits 2, 2<1 dies", "suspend 1, signal 2"),
+            (5, "1<0 ignores exits", "terminate 1, resume 1"),
+            (9, "1<0 ignores exits waits 3, 3<1 dies", ""),
+        ],
+    );
+}
+
+#[test]
+fn a_script_whose_program_also_ignores_the_signal_is_left_alone() {
+    check(
+        First::Main,
+        &[(0, "1<0 ignores waits 2, 2<1 ignores, 3<1 handles", "signal 3"), (5, "1<0 ignores", "")],
+    );
+}
+
+#[test]
+fn a_loop_whose_trap_returns_is_suspended_before_its_program_gets_the_signal() {
+    let waiting = "1<0 handles returns waits 2, 2<1 dies";
+    check(First::Main, &[(0, waiting, "signal 1, again at 5000"), (5_000, waiting, "suspend 1, signal 2")]);
 }
