@@ -5,7 +5,7 @@ use std::{
     net::Ipv4Addr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -14,7 +14,7 @@ use model::{HostName, ProxyConfig, Responses, RevisionNumber, Route, RouteSample
 
 use crate::{
     LATENCY_BOUNDS_US, RouteTraffic,
-    samples::{ClientVerdicts, Sampler},
+    samples::{ClientVerdicts, MEMORY, Sampler},
 };
 
 /// The revision under which the proxy counts responses that concern no replica.
@@ -46,18 +46,56 @@ pub(crate) enum Verdict {
     Failed,
 }
 
-/// The verdicts on one revision since the last report: all in the lower half of the number, and failures in the upper
-/// half. So a report never has a failure without its request.
+/// The verdicts on one revision, or those for one client, since the last report.
+///
+/// A page has many assets, which another server often delivers. So their successes do not make up for failing pages.
 #[derive(Default)]
-pub(crate) struct Verdicts(AtomicU64);
+pub(crate) struct Verdicts {
+    of_assets: Count,
+    of_pages: Count,
+    /// The number of further reports without pages in which those still count as failing.
+    lacks_pages_for: AtomicU8,
+}
+
+/// The verdicts of one report.
+pub(crate) struct Taken {
+    pub all: u64,
+    /// The number with which the failures are to be compared.
+    pub total: u64,
+    pub failed: u64,
+}
 
 impl Verdicts {
-    pub fn add(&self, verdict: Verdict) {
+    pub fn add(&self, is_asset: bool, verdict: Verdict) {
+        if is_asset { &self.of_assets } else { &self.of_pages }.add(verdict);
+    }
+
+    pub fn take(&self) -> Taken {
+        let (assets, failed_assets) = self.of_assets.take();
+        let (pages, failed_pages) = self.of_pages.take();
+        let left = match pages {
+            0 => self.lacks_pages_for.load(Relaxed).saturating_sub(1),
+            _ if 2 * failed_pages > pages => MEMORY,
+            _ => 0,
+        };
+        self.lacks_pages_for.store(left, Relaxed);
+        let total = pages + if left > 0 { failed_assets } else { assets };
+        Taken { all: assets + pages, total, failed: failed_assets + failed_pages }
+    }
+}
+
+/// All verdicts in the lower half of the number, and failures in the upper half. So a report never has a failure without
+/// its request.
+#[derive(Default)]
+struct Count(AtomicU64);
+
+impl Count {
+    fn add(&self, verdict: Verdict) {
         self.0.fetch_add(1 | u64::from(verdict == Verdict::Failed) << 32, Relaxed);
     }
 
     /// Returns the numbers of all verdicts and of the failures, and resets them.
-    pub fn take(&self) -> (u64, u64) {
+    fn take(&self) -> (u64, u64) {
         let both = self.0.swap(0, Relaxed);
         (both & u64::from(u32::MAX), both >> 32)
     }
@@ -124,7 +162,7 @@ impl Counters {
         let mut all = Vec::new();
         self.verdicts.retain(|(service, revision), verdicts| {
             let is_used = Arc::strong_count(verdicts) > 1;
-            let (total, failed) = verdicts.take();
+            let Taken { total, failed, .. } = verdicts.take();
             all.extend((total > 0 || busy.contains(&(service, *revision))).then(|| Responses {
                 service: service.clone(),
                 revision: *revision,
@@ -151,5 +189,24 @@ impl Counters {
             }));
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assets_do_not_lower_the_error_rate_of_a_revision_whose_pages_fail() {
+        let mut counters = Counters::default();
+        let service = ServiceKey { namespace: "shop".parse().unwrap(), name: "web".parse().unwrap() };
+        let verdicts = counters.verdicts_on(&service, RevisionNumber(2));
+        let report = |page: Option<Verdict>| {
+            page.into_iter().for_each(|verdict| verdicts.add(false, verdict));
+            (0..9).for_each(|_| verdicts.add(true, Verdict::Answered));
+            counters.take_responses(&BTreeSet::new()).first().map(|it| (it.failed, it.total))
+        };
+        let reports = [None, Some(Verdict::Failed), None, Some(Verdict::Answered)].map(report);
+        assert_eq!(reports, [Some((0, 9)), Some((1, 1)), None, Some((0, 10))]);
     }
 }

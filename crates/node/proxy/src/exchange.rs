@@ -43,6 +43,7 @@ pub(crate) struct Exchange {
     status: Option<u16>,
     /// Whether the client has got a 5xx status, or has given up.
     has_failed: bool,
+    is_asset: bool,
     /// The request line, from which a record is made if the request fails. Keeping it allocates nothing.
     line: Option<(Method, Uri, Version)>,
     visitor: Option<Box<Visitor>>,
@@ -73,6 +74,7 @@ impl Exchange {
             witness: None,
             status: None,
             has_failed: false,
+            is_asset: false,
             line: None,
             visitor: None,
             error: None,
@@ -81,6 +83,7 @@ impl Exchange {
 
     pub fn matched(&mut self, entry: &Arc<Entry>, head: &Parts, host: &str, client: IpAddr) {
         self.entry = Some(entry.clone());
+        self.is_asset = is_asset(head.uri.path());
         self.line = Some((head.method.clone(), head.uri.clone(), head.version));
         let text =
             |name: HeaderName| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());
@@ -138,12 +141,11 @@ impl Exchange {
             _ => Verdict::Answered,
         };
         self.has_failed = verdict == Verdict::Failed;
-        let is_asset = self.line.as_ref().is_some_and(|(_, uri, _)| is_asset(uri.path()));
         // The line refers to the buffer of the connection, which a long response must not keep.
         self.line.take_if(|_| !self.has_failed && self.visitor.is_none());
         if let Some((entry, client)) = self.entry.as_ref().zip(self.witness) {
             let sent_at = self.attempt.as_ref().map_or(now, |(upload, start)| upload.progress_since(*start));
-            entry.clients.add(client, is_asset, verdict, now - sent_at);
+            entry.clients.add(client, self.is_asset, verdict, now - sent_at);
         }
     }
 
@@ -169,7 +171,7 @@ impl Exchange {
     pub fn settle(&mut self) {
         let (Some(verdict), Some(target)) = (self.verdict.take(), &self.target) else { return };
         let Some(verdicts) = &target.verdicts else { return };
-        verdicts.add(verdict);
+        verdicts.add(self.is_asset, verdict);
         let Some(entry) = self.entry.as_ref().filter(|entry| !entry.listed.keeps_outliers) else { return };
         let siblings =
             entry.targets().filter(|it| it.revision == target.revision && it.replica.id != target.replica.id);

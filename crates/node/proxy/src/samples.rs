@@ -1,6 +1,4 @@
 //! The results that the clients of a route get, in one sample each second. All clients have the same weight.
-//!
-//! A page has many assets, which another server often delivers. So their successes do not make up for failing pages.
 
 use std::{
     net::IpAddr,
@@ -12,7 +10,7 @@ use model::{Rise, RiseOf};
 
 use crate::{
     alarm::duration,
-    counters::{Verdict, Verdicts},
+    counters::{Taken, Verdict, Verdicts},
     usual::Usual,
 };
 
@@ -20,7 +18,7 @@ use crate::{
 const CLIENTS: usize = 31;
 
 /// The number of samples for which the result of a client is remembered.
-const MEMORY: u8 = 30;
+pub(crate) const MEMORY: u8 = 30;
 
 /// The results of one route since the last sample, for each client.
 #[derive(Default)]
@@ -28,8 +26,7 @@ pub(crate) struct ClientVerdicts([Results; CLIENTS]);
 
 #[derive(Default)]
 struct Results {
-    of_assets: Verdicts,
-    of_pages: Verdicts,
+    verdicts: Verdicts,
     slow: AtomicU32,
 }
 
@@ -41,8 +38,8 @@ impl ClientVerdicts {
             // One client can have a whole /64.
             IpAddr::V6(address) => (address.to_bits() >> 64) as usize,
         };
-        let Results { of_assets, of_pages, slow } = &self.0[number % CLIENTS];
-        if is_asset { of_assets } else { of_pages }.add(verdict);
+        let Results { verdicts, slow } = &self.0[number % CLIENTS];
+        verdicts.add(is_asset, verdict);
         if verdict == Verdict::Answered && wait >= duration(Rise::SLOW) {
             slow.fetch_add(1, Relaxed);
         }
@@ -53,32 +50,22 @@ impl ClientVerdicts {
 pub(crate) struct Sampler {
     failed: Shares,
     slow: Shares,
-    /// The clients for which most pages have failed in their last sample with any.
-    lack_pages: [bool; CLIENTS],
 }
 
 impl Default for Sampler {
     fn default() -> Sampler {
         let new = |of| Shares { clients: Default::default(), usual: Usual::new(of) };
-        Sampler {
-            failed: new(RiseOf::Errors),
-            slow: new(RiseOf::SlowResponses),
-            lack_pages: [false; CLIENTS],
-        }
+        Sampler { failed: new(RiseOf::Errors), slow: new(RiseOf::SlowResponses) }
     }
 }
 
 impl Sampler {
     /// Takes a sample. Returns its share of failures in percent, unless there were no requests.
     pub fn take(&mut self, results: &ClientVerdicts) -> Option<u8> {
-        for (client, Results { of_assets, of_pages, slow }) in results.0.iter().enumerate() {
-            let ((assets, failed_assets), (pages, failed_pages)) = (of_assets.take(), of_pages.take());
-            let (share, lacks_pages) = (&mut self.failed.clients[client], &mut self.lack_pages[client]);
-            *lacks_pages =
-                if pages > 0 { 2 * failed_pages > pages } else { *lacks_pages && share.bad_left > 0 };
-            let (total, failed) = (assets + pages, failed_assets + failed_pages);
-            share.update(failed, if *lacks_pages { pages + failed_assets } else { total });
-            self.slow.clients[client].update(slow.swap(0, Relaxed).into(), total);
+        for (client, Results { verdicts, slow }) in results.0.iter().enumerate() {
+            let Taken { all, total, failed } = verdicts.take();
+            self.failed.clients[client].update(failed, total);
+            self.slow.clients[client].update(slow.swap(0, Relaxed).into(), all);
         }
         for shares in [&mut self.failed, &mut self.slow] {
             shares
