@@ -55,8 +55,22 @@ pub(crate) struct Outgoing {
     /// The protocol to which the client wants to switch.
     pub upgrade: Option<HeaderValue>,
     pub lot: Lot,
-    /// The revision that has answered that it lacks this asset.
-    pub lacking: Option<RevisionNumber>,
+    pub search: AssetSearch,
+}
+
+/// The search for an asset at another revision. It happens at most once for each request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AssetSearch {
+    NotBegun,
+    /// This revision has answered that it lacks the asset.
+    Avoids(RevisionNumber),
+    GivenUp,
+}
+
+impl AssetSearch {
+    fn is_running(self) -> bool {
+        matches!(self, AssetSearch::Avoids(_))
+    }
 }
 
 pub(crate) async fn forward(
@@ -66,14 +80,14 @@ pub(crate) async fn forward(
     let worker = exchange.client.worker.clone();
     let (mut attempts, mut tried, mut now) =
         (Attempts::new(&request.head.method), Vec::new(), exchange.started);
-    let mut has_searched = false;
     loop {
         if let Some(text) = request.entry.listed.maintenance.as_ref().filter(|_| !request.entry.is_preview) {
             exchange.set_target(None);
             return Err(Refusal::Maintenance(text.clone()));
         }
         let Some(target) = request.choose(&tried, now).cloned() else {
-            if request.lacking.take().is_some() {
+            if request.search.is_running() {
+                request.search = AssetSearch::GivenUp;
                 continue;
             } else if !request.entry.listed.holds {
                 return Err(if tried.is_empty() { Refusal::NoReplica } else { Refusal::BadGateway });
@@ -91,14 +105,15 @@ pub(crate) async fn forward(
             let result = request.attempt(&mut lease, reuse, tried.len(), now).await;
             let is_broken = result.as_ref().map_or(true, |(head, _)| head.status.is_server_error());
             // The revision that lacks an asset has a better answer than a broken one.
-            if is_broken && request.lacking.take().is_some() {
+            if is_broken && request.search.is_running() {
+                request.search = AssetSearch::GivenUp;
                 tried.push(target.replica.id);
                 now = Instant::now();
                 continue;
             }
             let failure = match result {
-                Ok((head, at)) if !has_searched && request.may_be_elsewhere(&head, target.revision) => {
-                    (has_searched, request.lacking, now) = (true, Some(target.revision), at);
+                Ok((head, at)) if request.may_be_elsewhere(&head, target.revision) => {
+                    (request.search, now) = (AssetSearch::Avoids(target.revision), at);
                     continue;
                 }
                 Ok((head, at)) => return relay(exchange, request, lease, head, at),
@@ -124,7 +139,7 @@ impl Outgoing {
     pub fn choose(&self, tried: &[u64], now: Instant) -> Option<&Arc<Target>> {
         let score = |target: &Arc<Target>| {
             let is_usable = !tried.contains(&target.replica.id)
-                && self.lacking != Some(target.revision)
+                && self.search != AssetSearch::Avoids(target.revision)
                 && self.entry.opens(self.origin.client, Some(target.address.port()));
             let is_paused = target.replica.results.pause.lasts(now) && !self.entry.listed.keeps_outliers;
             let loses_assets = target.is_leaving && assets::is_page(&self.head);
@@ -144,7 +159,8 @@ impl Outgoing {
 
     /// Whether one revision lacks an asset that another serving one may have.
     fn may_be_elsewhere(&self, response: &response::Parts, asked: RevisionNumber) -> bool {
-        assets::is_missing(&self.head, response)
+        self.search == AssetSearch::NotBegun
+            && assets::is_missing(&self.head, response)
             && self.upload.length() == Some(0)
             && self.entry.targets().any(|target| target.revision != asked)
     }
@@ -231,7 +247,7 @@ fn relay(
     clean_response(&mut head.headers);
     request.entry.apply_headers(&mut head.headers);
     // An asset of another revision must not move the client there.
-    let token = exchange.target.as_ref().and_then(|it| it.token).filter(|_| request.lacking.is_none());
+    let token = exchange.target.as_ref().and_then(|it| it.token).filter(|_| !request.search.is_running());
     let sticky =
         route.sticky_cookie.as_ref().zip(token.filter(|new| request.sticky_tokens().all(|it| it != *new)));
     let sticky = sticky.map(|(name, token)| sticky_cookie(name, token, &route.path));

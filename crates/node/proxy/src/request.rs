@@ -27,7 +27,7 @@ use crate::{
     },
     download::{Download, Source},
     exchange::Exchange,
-    forward::{Outgoing, forward},
+    forward::{AssetSearch, Outgoing, forward},
     forward_auth,
     linger::Lingering,
     table::{Entry, Site, Table},
@@ -191,7 +191,8 @@ fn decide(
         .iter()
         .find(|(name, value)| name == HOST && !value.is_empty())
         .map_or(authority, |(_, host)| host.clone());
-    let mut outgoing = Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot, lacking: None };
+    let mut outgoing =
+        Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot, search: AssetSearch::NotBegun };
     address(&mut outgoing, authority, target)?;
     Ok(Decision::Forward(outgoing, question))
 }
