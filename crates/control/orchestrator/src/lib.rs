@@ -112,9 +112,11 @@ pub fn reconcile(
         global::stop_unplaced(&mut draft);
         moves::cancel_failed(&mut draft);
         eviction::stop_overdue(&mut draft);
+        let pulls = Outlook { waiting_on: Vec::new(), wake_at: refusals::stop_without_image(&mut draft) };
         shared_volumes::plan_switch(&mut draft, ids)
             .or_else(|| stages::plan(&mut draft, ids))
             .unwrap_or_else(|| roll_out(&mut draft, ids))
+            .and(pulls)
     };
     let runs = runs::plan(state, observed, service, &dependencies, ids, now);
     let Outlook { waiting_on, wake_at } =

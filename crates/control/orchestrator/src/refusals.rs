@@ -4,13 +4,19 @@
 //! a failure of the rollout only once no node is left for its replacement; the reason then lists the refusals of all
 //! nodes. After [`MAX_REFUSALS`], the revision itself is assumed to be at fault, and the rollout fails without trying
 //! the remaining nodes. A global service tries every node in any case.
+//!
+//! The outage of a registry is no refusal: the node keeps trying. Its replica is replaced only if a node that has the
+//! image can take it, and that never fails a rollout.
 
-use model::{Observed, Replica};
+use model::{Millis, Observed, Replica, RestartWhen, StopReason, Timestamp};
 use store::Observations;
 
 use crate::{draft::Draft, failure, slot_replica::SlotReplica};
 
 const MAX_REFUSALS: usize = 10;
+
+/// The time that a node has to repeat a failed pull, and the pause between two searches for another node.
+const PULL_PATIENCE: Millis = Millis::from_secs(10);
 
 /// Whether the node refused the replica, and another node should try.
 pub(crate) fn needs_other_node(replica: &Replica, observed: &Observations) -> bool {
@@ -23,4 +29,29 @@ pub(crate) fn needs_other_node(replica: &Replica, observed: &Observations) -> bo
 pub(crate) fn exhausted(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let reason = replica.exhausted.filter(|reason| replica.node.is_none() && !reason.refused.is_empty())?;
     Some(format!("{} has no node left: {reason}", failure::label(draft, replica)))
+}
+
+/// Stops a replica whose node fails to pull an image that another node has. Returns the time at which to look again.
+pub(crate) fn stop_without_image(draft: &mut Draft<'_>) -> Option<Timestamp> {
+    let (state, observed, service) = (draft.state, draft.observations, draft.service);
+    let is_stuck = |new: &SlotReplica<'_>| {
+        new.is_kept()
+            && new.revision == service.revision
+            && new.target.is_none()
+            && state.replica(new.id).is_some_and(|it| scheduler::fails_to_pull(state, observed, it))
+    };
+    let stuck = Vec::from_iter(draft.replicas().copied().filter(is_stuck));
+    // A script may start before its node learns of the stop, and must not run twice.
+    if stuck.is_empty()
+        || draft.awaits_decision()
+        || state.target_template(service)?.restart.when == RestartWhen::Once
+    {
+        return None;
+    }
+    let mut due = stuck.iter().filter(|new| new.created_at + PULL_PATIENCE <= draft.now);
+    if let Some(new) = due.find(|new| scheduler::fits_without_pull(state, observed, service, new.slot)) {
+        let reason = failure::why_failed(draft, new);
+        draft.stop(new, StopReason::Failed { reason });
+    }
+    Some(draft.now + PULL_PATIENCE)
 }

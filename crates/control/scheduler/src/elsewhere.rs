@@ -1,11 +1,12 @@
-//! Finds and checks nodes for a group of volumes that is to move, with the replicas of all its users.
+//! Finds and checks nodes for a group of volumes that is to move, with the replicas of all its users, and for a replica
+//! that cannot get its image.
 //!
 //! A node needs room for the replicas that have a node at present, and for at least one of each service that wants any.
 //! Further replicas would wait on the present node as well.
 
 use std::collections::BTreeSet;
 
-use model::{NodeId, ServiceKey, Slot, Unplaceable};
+use model::{NodeId, Service, ServiceKey, Slot, Unplaceable};
 use store::{GroupUser, Observations, State, VolumeGroup};
 
 use crate::{
@@ -13,8 +14,9 @@ use crate::{
     board::Board,
     filter::Filtered,
     groups::next_replicas,
+    ineligible::needs_pull,
     rules::serving,
-    views::{Inputs, Occupants},
+    views::{Inputs, Occupants, bound_volumes},
 };
 
 /// The reason why no candidate can take a group.
@@ -63,6 +65,20 @@ pub fn unfit(
     let awaited = group.users.iter().zip(demands(&inputs, group)).filter(|(user, _)| !has_arrived(user));
     let awaited: Vec<Pending> = awaited.map(|(_, demand)| demand).collect();
     choose(&mut Board::new(inputs.node_views()), &awaited, |other| other.id == node).err()
+}
+
+/// Whether a node that has the images of a service could take a new replica of a slot.
+pub fn fits_without_pull(state: &State, observed: &Observations, service: &Service, slot: Slot) -> bool {
+    let Some(revision) = state.revision(&service.key, service.revision) else { return false };
+    let has_images =
+        |node: NodeId| observed.node(node).is_some_and(|report| !needs_pull(report, &revision.template));
+    if !observed.nodes().any(|(node, _)| has_images(*node)) {
+        return false;
+    }
+    let inputs = Inputs::new(state, observed, Occupants::All);
+    let volumes = bound_volumes(state, &service.key, slot, Some(&revision.template));
+    let next = inputs.next_replica(service).map(|next| Pending { slot, volumes, ..next });
+    choose(&mut Board::new(inputs.node_views()), next.as_slice(), |node| has_images(node.id)).is_ok()
 }
 
 fn placed_slots(state: &State, user: &GroupUser<'_>) -> BTreeSet<(Slot, NodeId)> {

@@ -1,9 +1,12 @@
 //! Nodes that cannot run a revision whatever resources they have: an image does not exist for their platform, they
 //! lack it and cannot copy it from another node, or they could not prepare a replica of the revision a short time ago.
+//!
+//! Nodes pull images from registries themselves. That does not count while a replica is leaving a node that has failed to
+//! do so: its replacement goes to a node with the images.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Digest, NodeId, Platform, RevisionNumber, ServiceKey};
+use model::{Desired, Digest, NodeId, Phase, Platform, Replica, ReplicaTemplate, RevisionNumber, ServiceKey};
 use store::{NodeReport, Observations, State, image_copy_address, image_sources_for};
 
 /// The reason why a node cannot take a replica.
@@ -26,7 +29,6 @@ pub(crate) fn ineligible(
 ) -> BTreeMap<NodeId, Ineligible> {
     let template = state.revision(service, revision).map(|revision| &revision.template);
     let all = template.into_iter().flat_map(|template| template.images());
-    // Nodes pull images from registries themselves.
     let loaded = all.filter(|image| !image.from_registry);
     let images: Vec<&Digest> = loaded.filter_map(|image| image.digest.as_ref()).collect();
     let platforms: BTreeSet<&Platform> = state.nodes().map(|node| &node.info.platform).collect();
@@ -37,7 +39,13 @@ pub(crate) fn ineligible(
                 .is_some_and(|platform| image_sources_for(state, observed, image, platform).next().is_some())
         })
         .collect();
+    let mut leaving =
+        state.replicas_of(service).filter(|it| it.revision == revision && it.desired == Desired::Stopped);
+    let has_pull_failed = leaving.any(|replica| fails_to_pull(state, observed, replica));
     let lacks_image = |(node, report): &(&NodeId, &NodeReport)| {
+        if has_pull_failed && template.is_some_and(|template| needs_pull(report, template)) {
+            return true;
+        }
         // An agent that does not report all its images may have the image.
         let Some(present) = &report.digests else { return false };
         let can_copy = image_copy_address(state, **node, report).is_some();
@@ -56,4 +64,21 @@ pub(crate) fn ineligible(
     });
     // Each reason replaces those before it, which it most likely caused.
     refused.chain(without_image).chain(of_other_platform).collect()
+}
+
+/// Whether a replica that has never started lacks an image of a registry, and its node reports an error.
+pub fn fails_to_pull(state: &State, observed: &Observations, replica: &Replica) -> bool {
+    let has_error = observed.replica(replica.id).is_some_and(|seen| {
+        seen.phase <= Phase::Preparing && seen.timeline.image_ready.is_none() && seen.message.is_some()
+    });
+    let node = replica.node.filter(|node| has_error && observed.is_ready(*node));
+    node.and_then(|node| observed.node(node)).is_some_and(|report| {
+        state.template_of(replica).is_some_and(|template| needs_pull(report, &template))
+    })
+}
+
+/// Whether a node is not known to have all images of a template that come from registries.
+pub(crate) fn needs_pull(report: &NodeReport, template: &ReplicaTemplate) -> bool {
+    let pulled = template.images().filter(|image| image.from_registry);
+    pulled.filter_map(|image| image.digest.as_ref()).any(|image| !report.has(image))
 }

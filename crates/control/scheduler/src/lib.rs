@@ -46,12 +46,12 @@ use model::{
 };
 
 use board::Board;
-pub use elsewhere::{UnfitUser, place_elsewhere, unfit};
+pub use elsewhere::{UnfitUser, fits_without_pull, place_elsewhere, unfit};
 pub use filter::merge;
 pub use forecast::{ChangedService, Unfit, forecast};
 pub use groups::NewGroup;
 pub use host_ports::{HeldPorts, HostPorts};
-pub use ineligible::Ineligible;
+pub use ineligible::{Ineligible, fails_to_pull};
 pub use loss::replace_lost;
 pub use model::Amount;
 pub use rebalance::{Move, MoveStatus, Obstacle, Volumes, rebalance};

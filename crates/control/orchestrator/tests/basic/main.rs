@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
 
 mod error_rates;
+mod failed_pulls;
 mod runs;
 mod scripts;
 mod small_sites;
