@@ -169,14 +169,11 @@ impl ServiceChange {
 
     /// Returns a warning if wharf ceases to restart the replicas that fail their health check.
     pub(super) fn repair_warning(&self) -> Option<String> {
-        let (old, new) = (&self.previous.as_ref()?.spec, &self.declared.as_ref()?.spec);
-        let was_restarted = old.repairs.restart == RestartUnhealthy::Auto
-            && !old.check_timing.is_empty()
-            && old.template.containers().any(|container| container.health.readiness.is_some())
-            && !old.template.mounts().any(Mount::keeps_writes);
-        (was_restarted && new.repairs.restart == RestartUnhealthy::Never).then(|| {
-            format!("{} is no longer restarted when it is unhealthy; `repairs: {{restart: always}}` asks for that", self.name())
-        })
+        let fault = unrepaired_fault(&self.previous.as_ref()?.spec, &self.declared.as_ref()?.spec)?;
+        Some(format!(
+            "{} is no longer restarted {fault}; `repairs: {{restart: always}}` asks for that",
+            self.name()
+        ))
     }
 
     /// Names the anonymous volumes that the service begins to use, and a script that Compose would run again.
@@ -204,5 +201,36 @@ impl ServiceChange {
             None => spent.values().any(|it| *it == ScriptState::Succeeded).then_some("restart")?,
         };
         Some(format!("note: {key} is unchanged, and does not run again; `wharf {command} {key}` runs it"))
+    }
+}
+
+/// Returns the fault that only the old spec repairs. A spec does not tell whether its image has a health check.
+fn unrepaired_fault(old: &ServiceSpec, new: &ServiceSpec) -> Option<&'static str> {
+    let was_restarted = old.repairs.restart == RestartUnhealthy::Auto
+        && !old.check_timing.is_empty()
+        && !old.template.mounts().any(Mount::keeps_writes);
+    let fault = match old.template.containers().any(|container| container.health.readiness.is_some()) {
+        true => "when it is unhealthy",
+        false => "if its image has a health check that fails",
+    };
+    (was_restarted && new.repairs.restart == RestartUnhealthy::Never).then_some(fault)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{ContainerSpec, ImageRef};
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_restarts_has_one_warning_also_for_the_check_of_an_image() {
+        let main = ContainerSpec::new("main".parse().unwrap(), ImageRef::named("worker"));
+        let unchecked = ServiceSpec::new(ReplicaTemplate::new(main.clone()));
+        let old = ServiceSpec { check_timing: [(main.name, Default::default())].into(), ..unchecked.clone() };
+        let mut new = old.clone();
+        new.repairs.restart = RestartUnhealthy::Never;
+        assert_eq!(unrepaired_fault(&old, &new), Some("if its image has a health check that fails"));
+        assert_eq!(unrepaired_fault(&new, &new), None);
+        assert_eq!(unrepaired_fault(&unchecked, &new), None);
     }
 }
