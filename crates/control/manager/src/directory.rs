@@ -3,7 +3,8 @@
 //! The leader builds it from committed state (services, nodes, subnets, desired replicas) and from the reports of agents
 //! (ready replicas). It is not stored. A new leader lists the endpoints of a node as unknown until the node has reported, and
 //! agents keep the ones that they know. A silent node keeps its endpoints until it is down, because other nodes may
-//! still reach it. After that, it keeps those without a substitute while its host answers.
+//! still reach it. After that, it keeps those without a replacement while its host answers. A leader that does not
+//! know their addresses names them in [`DirectoryEntry::kept`].
 //!
 //! Each change of an entry gets its own version, and a session receives the changes since the version that was sent to
 //! it last. An agent without a subnet receives only the entry of its own node, and then connects again.
@@ -16,10 +17,10 @@ use std::{
 };
 
 use model::{
-    AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
-    ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node, NodeEncryption,
-    NodeId, Port, Replica, ReplicaId, ReplicaRole, RolloutPhase, Service, ServiceKey, ServiceSpec, Timestamp,
-    UnreachableReason,
+    AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, KeptReplica, ListedCaller,
+    ListedProxies, ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node,
+    NodeEncryption, NodeId, Port, Replica, ReplicaId, ReplicaRole, RolloutPhase, Service, ServiceKey,
+    ServiceSpec, Timestamp, UnreachableReason,
 };
 
 use crate::{
@@ -50,6 +51,8 @@ pub(crate) struct Directory {
     level: FeatureLevel,
     /// The encryption of a node changes when all nodes have a session.
     awaits_nodes: bool,
+    /// The nodes whose kept replicas may expire without an event, because no other node reports tests.
+    untested: BTreeSet<NodeId>,
     /// Nodes and services whose entry may be out of date.
     dirty: BTreeSet<NodeId>,
     dirty_services: BTreeSet<ServiceKey>,
@@ -250,6 +253,7 @@ impl<C: Codec> Manager<C> {
             self.directory.awaits_nodes = false;
             self.directory.mark_dirty(self.state.nodes().map(|node| node.info.id));
         }
+        self.directory.dirty.append(&mut self.directory.untested);
         if self.directory.dirty.is_empty() && self.directory.dirty_services.is_empty() {
             return;
         }
@@ -445,6 +449,10 @@ impl<C: Codec> Manager<C> {
 
     fn listing(&mut self, now: Timestamp, node: &Node) -> DirectoryEntry {
         let encryption = self.encryption(node);
+        let kept = self.kept_replicas(now, node);
+        if !kept.is_empty() && self.observed.awaits_host_test(node, now) {
+            self.directory.untested.insert(node.info.id);
+        }
         let subnet = node.subnet.filter(|_| self.state.subnet_conflict(node).is_none());
         let is_known = node.down_since.is_some() || self.has_reported(node.info.id);
         let listed: Vec<(&Arc<Replica>, ListedReplica)> = self
@@ -466,8 +474,24 @@ impl<C: Codec> Manager<C> {
             endpoints: is_known.then(|| endpoints.collect()),
             callers: self.has_reported(node.info.id).then(|| self.listed_callers(node, &listed)),
             replicas: listed.iter().map(|(_, listed)| listed.clone()).collect(),
+            kept,
             encryption,
         }
+    }
+
+    /// Returns [`DirectoryEntry::kept`].
+    fn kept_replicas(&self, now: Timestamp, node: &Node) -> BTreeSet<KeptReplica> {
+        if node.down_since.is_none()
+            || self.has_reported(node.info.id)
+            || !self.observed.host_may_answer(node, now)
+        {
+            return BTreeSet::new();
+        }
+        let replicas = self.state.replicas_on(node.info.id);
+        let needed = replicas.filter(|replica| self.observed.lacks_replacement(&self.state, replica));
+        needed
+            .map(|it| KeptReplica { service: it.service.clone(), slot: it.slot, revision: it.revision })
+            .collect()
     }
 
     /// Returns how other nodes encrypt packets to a node.

@@ -120,16 +120,12 @@ impl Gaps {
 }
 
 fn expects_replicas(state: &State, service: &Service) -> bool {
-    let is_wanted = match service.spec.mode {
-        Mode::Replicated => service.spec.replicas > 0,
-        Mode::Global => state.replicas_of(&service.key).any(|replica| replica.fills_slot()),
-        Mode::Job(_) => false,
-    };
+    let has_node = service.spec.mode != Mode::Global
+        || state.replicas_of(&service.key).any(|replica| replica.fills_slot());
     let was_stable = || state.revisions(&service.key).any(|one| one.status == RevisionStatus::Stable);
-    is_wanted
+    service.should_serve()
+        && has_node
         && (!service.spec.serve_unready || was_stable())
-        && service.deleting_since.is_none()
-        && service.halt().is_none()
         && !matches!(service.rollout.phase, RolloutPhase::Paused { .. })
 }
 

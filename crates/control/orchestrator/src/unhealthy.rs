@@ -10,18 +10,18 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerObserved, ContainerState, EventKind, FeatureLevel, Millis, Mode, Mount, Observed, Phase, Probe,
-    ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
+    ContainerObserved, ContainerState, EventKind, FailedCheck, FeatureLevel, Millis, Mode, Mount, Observed,
+    Phase, Probe, ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
 };
 
 use crate::{draft::Draft, halts, members, slot_replica::SlotReplica};
 
 /// The time for which a replica stays unhealthy first. The failure of a dependency or its host becomes known meanwhile.
 const GRACE: Millis = Millis::from_secs(15);
-/// The time without any answer to a request after which slow replicas count as hung.
-const UNANSWERED: Millis = Millis::from_secs(30);
-/// The same if only a minority is answered, such as static files beside a hung application.
+/// The time after which slow replicas count as hung if they answer only a minority of the requests, such as static files.
 const MOSTLY_UNANSWERED: Millis = Millis::from_secs(180);
+/// The same if the content of their answers is unknown. Those may be the errors of a web server before a hung application.
+const UNKNOWN_ANSWERS: Millis = Millis::from_secs(900);
 /// The pause after the first restart of a slot. It doubles with each further one within `MEMORY`.
 const FIRST_BACKOFF: Millis = Millis::from_secs(60);
 const MEMORY: Millis = Millis::from_secs(6 * 3_600);
@@ -132,22 +132,33 @@ impl<'a> Hung<'a> {
         let next_check = Millis(probe.interval.0 + probe.timeout.0 + GRACE.0);
         let mut reason = seen.message.clone().unwrap_or_else(|| "its health check fails".to_owned());
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
-        let due = due.max(node.since + next_check).max(needed_until(draft, seen, grace).unwrap_or_default());
+        let due = due
+            .max(node.since + next_check)
+            .max(needed_until(draft, seen, unhealthy_since.unwrap_or(node.since), grace).unwrap_or_default());
         Some(Hung { replica: *replica, remedy, reason, due, next_check })
     }
 }
 
 /// Returns the time until which a replica that is only slow may be busy with requests, so that a restart would add to the
 /// overload. That ends when requests get no answers either, or when another replica has taken them all for `grace`.
-fn needed_until(draft: &Draft<'_>, seen: &Observed, grace: Millis) -> Option<Timestamp> {
-    let answered = draft.observations.route_errors.last_answer(&draft.service.key);
-    let answered = answered.filter(|_| seen.is_slow() && draft.service.spec.serve_unready)?;
+fn needed_until(
+    draft: &Draft<'_>,
+    seen: &Observed,
+    slow_since: Timestamp,
+    grace: Millis,
+) -> Option<Timestamp> {
+    let (routes, key) = (&draft.observations.route_errors, &draft.service.key);
+    let outages = routes.of(key, draft.now).filter(|(_, node, period)| node.is_none() && period.is_problem);
+    let given_up = outages.map(|(.., period)| period.since + MOSTLY_UNANSWERED).min();
+    let mut checks = seen.containers.iter().filter_map(|container| container.failed_check.as_ref());
+    // Failing routes are the better evidence.
+    let is_answering = given_up.is_none() && checks.any(|check| check.is_answering);
+    let by_routes = routes.last_answer(key).map(|at| at + FailedCheck::UNANSWERED);
+    let busy = by_routes.max(is_answering.then(|| slow_since + UNKNOWN_ANSWERS));
+    let busy = busy.filter(|_| draft.service.spec.serves_slowly(seen))?;
     let relieved =
         draft.replicas().filter(|other| other.is_ready()).filter_map(|other| other.observed?.ready_since);
-    let errors = draft.observations.route_errors.of(&draft.service.key, draft.now);
-    let outages = errors.filter(|(_, node, period)| node.is_none() && period.is_problem);
-    let given_up = outages.map(|(.., period)| period.since + MOSTLY_UNANSWERED);
-    relieved.map(|since| since + grace).chain([answered + UNANSWERED]).chain(given_up).min()
+    relieved.map(|since| since + grace).chain([busy]).chain(given_up).min()
 }
 
 /// Returns the time that a replica has needed to become ready for the first time.

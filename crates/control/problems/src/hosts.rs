@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use manager::View;
 use model::{
-    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Mode, Name, Node, NodeId, Problem, ProblemKind,
+    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind,
     Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, listing::first_few,
     schedule::utc, waiting::roughly,
 };
@@ -66,7 +66,7 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
 
 /// Whether a service that should answer is known to have no ready replica, apart from those on lost nodes.
 pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool {
-    let serves_slow = view.state.service(service).is_some_and(|it| it.spec.serve_unready);
+    let Some(known) = view.state.service(service) else { return false };
     let may_serve = |replica: &Replica| {
         let Some(node) = replica.node.and_then(|node| view.state.node(node)) else { return false };
         match view.observed.node(node.info.id).filter(|report| report.unreachable_reason.is_some()) {
@@ -75,16 +75,12 @@ pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool 
             None => view
                 .observed
                 .replica(replica.id)
-                .is_some_and(|seen| seen.ready_since.is_some() || serves_slow && seen.is_slow()),
+                .is_some_and(|seen| seen.ready_since.is_some() || known.spec.serves_slowly(seen)),
         }
     };
-    let is_wanted = view.state.service(service).is_some_and(|it| {
-        !it.spec.is_job()
-            && it.spent_slots().is_empty()
-            && it.halt().is_none()
-            && (it.spec.replicas > 0 || it.spec.mode == Mode::Global)
-    });
-    is_wanted && !view.state.replicas_of(service).any(|replica| may_serve(replica))
+    known.should_serve()
+        && known.spent_slots().is_empty()
+        && !view.state.replicas_of(service).any(|replica| may_serve(replica))
 }
 
 /// Makes the loss of a node a warning if all its services still work, so that it cannot be mistaken for an outage.

@@ -219,13 +219,19 @@ pub struct ProbeFailure {
     pub error: ActionError,
     /// Whether the probe had no result within its timeout.
     pub is_late: bool,
+    /// Set after a timeout, unless the replica shares the network of its host.
+    pub connections: Option<Connections>,
     /// See [`model::FailedCheck::output`].
     pub output: String,
 }
 
+/// The TCP connections of a replica's callers, by socket: the number of segments that the program has sent, or `None` if
+/// it has closed the connection.
+pub(crate) type Connections = BTreeMap<u32, Option<u32>>;
+
 impl From<ActionError> for ProbeFailure {
     fn from(error: ActionError) -> ProbeFailure {
-        ProbeFailure { error, is_late: false, output: String::new() }
+        ProbeFailure { error, is_late: false, connections: None, output: String::new() }
     }
 }
 

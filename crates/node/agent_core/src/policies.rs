@@ -136,6 +136,7 @@ mod tests {
             replicas: (2..).zip(running).map(replica).collect(),
             callers: Some([caller].into()),
             encryption: Default::default(),
+            kept: Default::default(),
             other_addresses: Default::default(),
         })
     }

@@ -9,7 +9,7 @@
 use backoff::Backoff;
 use model::{FailedCheck, Millis, Probe, Timestamp};
 
-use crate::event::{Fault, ProbeFailure};
+use crate::event::{Connections, Fault, ProbeFailure};
 
 /// The pauses of an eager probe. They stay short even if its interval is long, because rollouts wait for readiness.
 const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);
@@ -31,6 +31,12 @@ fn next(now: Timestamp, interval: Millis) -> Timestamp {
     if interval < MIN_ALIGNED_INTERVAL { at } else { Timestamp(at.0 / ALIGNMENT_MS * ALIGNMENT_MS) }
 }
 
+/// Whether a program has sent data to a caller or closed a connection. A hung one does neither, even if callers give up.
+fn has_answered(before: &Connections, now: &Connections) -> bool {
+    before.iter().any(|(socket, sent)| sent.is_some() && !now.contains_key(socket))
+        || now.iter().any(|(socket, sent)| sent != before.get(socket).unwrap_or(&Some(0)))
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Prober {
     next_at: Timestamp,
@@ -40,6 +46,8 @@ pub(super) struct Prober {
     failures: u32,
     /// The last failure, until the probe succeeds.
     pub(super) last_error: Option<ProbeFailure>,
+    /// The time of the last failure before which the program had answered others, while that is recent.
+    answered_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +105,11 @@ impl Prober {
 
     pub(super) fn failed_check(&self) -> Option<FailedCheck> {
         let ProbeFailure { is_late, output, .. } = self.last_error.as_ref()?;
-        Some(FailedCheck { output: output.clone(), is_slow: *is_late && matches!(self.pace, Pace::Steady) })
+        Some(FailedCheck {
+            output: output.clone(),
+            is_slow: *is_late && matches!(self.pace, Pace::Steady),
+            is_answering: self.answered_at.is_some(),
+        })
     }
 
     /// Creates a prober that runs once per interval, starting at `first`.
@@ -106,7 +118,15 @@ impl Prober {
     }
 
     fn new(next_at: Timestamp, pace: Pace) -> Prober {
-        Prober { next_at, in_flight: false, pace, successes: 0, failures: 0, last_error: None }
+        Prober {
+            next_at,
+            in_flight: false,
+            pace,
+            successes: 0,
+            failures: 0,
+            last_error: None,
+            answered_at: None,
+        }
     }
 
     /// Advances the next probe of a container that has lost its readiness, so that its recovery is noticed soon. The pause
@@ -160,6 +180,7 @@ impl Prober {
             }
             Err(failure) => {
                 let detail = failure.error.reason.clone();
+                self.note_answers(now, &failure);
                 self.successes = 0;
                 let counts = self.after_failure(now, interval);
                 self.failures = self.failures.saturating_add(u32::from(counts));
@@ -171,6 +192,15 @@ impl Prober {
                 }
             }
         }
+    }
+
+    fn note_answers(&mut self, now: Timestamp, failure: &ProbeFailure) {
+        let before = self.last_error.as_ref().and_then(|last| last.connections.as_ref());
+        if before.zip(failure.connections.as_ref()).is_some_and(|(before, after)| has_answered(before, after))
+        {
+            self.answered_at = Some(now);
+        }
+        self.answered_at.take_if(|at| now.since(*at) >= FailedCheck::UNANSWERED);
     }
 
     /// Schedules the next probe. Returns whether this failure counts.
@@ -269,6 +299,29 @@ mod tests {
         assert_eq!(times(0, 30), [30_000, 60_000, 90_000, 120_000, 120_010]);
         assert_eq!(times(12, 30), [5_000, 10_000, 15_000, 45_000, 75_000]);
         assert_eq!(times(0, 3_600)[..2], [120_000, 120_010]);
+    }
+
+    #[test]
+    fn a_slow_container_is_answering_while_it_sends_data_or_closes_connections() {
+        let (probe, mut prober) = (probe(15_000, 1, 1), Prober::steady(Timestamp(0)));
+        for (connections, expected, event) in [
+            (&[(1, Some(4)), (2, None)][..], false, "earlier answers"),
+            (&[(1, Some(4)), (3, Some(0))], false, "a new caller waits, and a closed socket expires"),
+            (&[(1, Some(5)), (3, Some(0))], true, "data"),
+            (&[(1, Some(5)), (3, Some(0))], true, "a pause"),
+            (&[(1, Some(5)), (3, Some(0))], false, "a long pause"),
+            (&[(1, Some(5))], true, "the end of a connection"),
+            (&[(1, Some(5))], true, "a pause"),
+            (&[(1, Some(5)), (4, None)], true, "a short connection"),
+        ] {
+            let now = prober.wake().unwrap();
+            prober.begin(now);
+            let connections = Some(connections.iter().copied().collect());
+            let failure =
+                ProbeFailure { is_late: true, connections, ..ActionError::of_replica("late").into() };
+            prober.handle_result(now, &probe, Err(failure));
+            assert_eq!(prober.failed_check().unwrap().is_answering, expected, "{event}");
+        }
     }
 
     #[test]

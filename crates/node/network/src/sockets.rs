@@ -4,7 +4,7 @@
 //! thousand connections answers as fast as an idle one. Source: sock_diag(7), linux/inet_diag.h.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv6Addr},
 };
 
@@ -36,6 +36,10 @@ mod uapi {
     pub(super) const CLOSE: u32 = 1 << 7;
     pub(super) const LISTEN: u32 = 1 << 10;
     pub(super) const ESTABLISHED: u32 = 1 << 1;
+    /// The caller has closed the connection, but the program has not.
+    pub(super) const CLOSE_WAIT: u32 = 1 << 8;
+    /// The program has closed it first.
+    pub(super) const TIME_WAIT: u32 = 1 << 6;
     /// Length of `struct inet_diag_req_v2`: eight bytes and an `inet_diag_sockid`.
     pub(super) const REQUEST: usize = 56;
     /// Offsets in `struct inet_diag_msg`.
@@ -87,11 +91,7 @@ pub struct PendingRequest {
 /// answer yet, also those that the program has not accepted.
 pub fn pending_requests() -> Result<BTreeSet<PendingRequest>, crate::Error> {
     const MAX_AGE_MS: u32 = 30_000;
-    let ports: BTreeSet<u16> =
-        listeners()?.iter().filter(|it| it.protocol == Protocol::Tcp).map(|it| it.port).collect();
-    let pending = |body: &[u8]| {
-        parse(Protocol::Tcp, body).filter(|own| ports.contains(&own.port))?;
-        let number = |bytes: &[u8], offset| bytes.get(offset..).and_then(read_u32).map(u32::from_ne_bytes);
+    let pending = |_: Listener, body: &[u8]| {
         let info = find(body.get(uapi::ATTRIBUTES..)?, &[uapi::INET_DIAG_INFO])?;
         let (age_ms, sent_segments) =
             (number(info, uapi::LAST_DATA_RECV)?, number(info, uapi::DATA_SEGS_OUT)?);
@@ -99,11 +99,38 @@ pub fn pending_requests() -> Result<BTreeSet<PendingRequest>, crate::Error> {
         let is_pending = number(info, uapi::DATA_SEGS_IN)? > 0 && is_last && age_ms < MAX_AGE_MS;
         is_pending.then_some(PendingRequest { socket: number(body, uapi::COOKIE)?, sent_segments })
     };
-    let (mut socket, mut found) = (Socket::open(netlink::Protocol::Sockets)?, BTreeSet::new());
+    Ok(list_incoming(uapi::ESTABLISHED, pending)?.into_iter().collect())
+}
+
+/// Returns the TCP connections of callers outside of the calling thread's network namespace, by socket: the number of
+/// segments with data that the program has sent, or `None` if it has closed the connection in the last minute.
+pub fn incoming_connections() -> Result<BTreeMap<u32, Option<u32>>, crate::Error> {
+    let sent = |own: Listener, body: &[u8]| {
+        let socket = number(body, uapi::COOKIE).filter(|_| !own.address.to_canonical().is_loopback())?;
+        let info = find(body.get(uapi::ATTRIBUTES..)?, &[uapi::INET_DIAG_INFO]);
+        Some((socket, info.and_then(|info| number(info, uapi::DATA_SEGS_OUT))))
+    };
+    Ok(list_incoming(uapi::ESTABLISHED | uapi::CLOSE_WAIT | uapi::TIME_WAIT, sent)?.into_iter().collect())
+}
+
+/// Lists the connections at listening TCP ports. `read` also gets their local end.
+fn list_incoming<T>(
+    states: u32,
+    read: impl Fn(Listener, &[u8]) -> Option<T>,
+) -> Result<Vec<T>, crate::Error> {
+    let ports: BTreeSet<u16> =
+        listeners()?.iter().filter(|it| it.protocol == Protocol::Tcp).map(|it| it.port).collect();
+    let incoming =
+        |body: &[u8]| read(parse(Protocol::Tcp, body).filter(|own| ports.contains(&own.port))?, body);
+    let (mut socket, mut found) = (Socket::open(netlink::Protocol::Sockets)?, Vec::new());
     for family in [uapi::AF_INET, uapi::AF_INET6] {
-        found.extend(list(&mut socket, family, Protocol::Tcp, uapi::ESTABLISHED, pending)?);
+        found.extend(list(&mut socket, family, Protocol::Tcp, states, incoming)?);
     }
     Ok(found)
+}
+
+fn number(bytes: &[u8], offset: usize) -> Option<u32> {
+    bytes.get(offset..).and_then(read_u32).map(u32::from_ne_bytes)
 }
 
 fn list<T>(

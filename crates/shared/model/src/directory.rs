@@ -31,6 +31,9 @@ pub struct DirectoryEntry {
     pub endpoints: Option<BTreeSet<Endpoint>>,
     /// The replicas of the node that have an address. Known if `endpoints` are.
     pub replicas: BTreeSet<ListedReplica>,
+    /// Further replicas whose last known entries and endpoints stay valid. Their node is down and has never reported to
+    /// this leader, but its host answers. Agents below feature level 24 drop them.
+    pub kept: BTreeSet<KeptReplica>,
     /// The other replicas of the node with an address. They do not serve yet, or are stopping, but may connect to
     /// services. `None` if the leader does not know them: the last known ones stay valid.
     pub callers: Option<BTreeSet<ListedCaller>>,
@@ -90,6 +93,14 @@ pub struct ListedReplica {
     /// Whether the replica also has the IPv6 form of its address.
     pub has_ipv6: bool,
     /// 0 from leaders below [`crate::FeatureLevel::ROUTES`].
+    pub revision: RevisionNumber,
+}
+
+/// A replica whose address the leader does not know.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeptReplica {
+    pub service: ServiceKey,
+    pub slot: Slot,
     pub revision: RevisionNumber,
 }
 
@@ -270,7 +281,8 @@ impl Directory {
 
 /// Keeps what the leader does not know, or does not want to change. Endpoints in another subnet are outdated.
 fn completed(new: Arc<DirectoryEntry>, before: Option<&Arc<DirectoryEntry>>) -> Arc<DirectoryEntry> {
-    if new.endpoints.is_some() && new.callers.is_some() && new.encryption != NodeEncryption::Unchanged {
+    let is_known = new.endpoints.is_some() && new.callers.is_some() && new.kept.is_empty();
+    if is_known && new.encryption != NodeEncryption::Unchanged {
         return new;
     }
     let known = before.filter(|before| before.subnet == new.subnet);
@@ -278,6 +290,15 @@ fn completed(new: Arc<DirectoryEntry>, before: Option<&Arc<DirectoryEntry>>) -> 
     if new.endpoints.is_none() {
         new.endpoints = known.and_then(|before| before.endpoints.clone());
         new.replicas = known.map(|before| before.replicas.clone()).unwrap_or_default();
+    }
+    let kept = std::mem::take(&mut new.kept);
+    for replica in known.iter().flat_map(|before| &before.replicas).filter(|replica| replica.is_ready) {
+        let ListedReplica { slot, revision, address, .. } = *replica;
+        if kept.contains(&KeptReplica { service: replica.service.clone(), slot, revision }) {
+            let endpoints = known.iter().flat_map(|before| before.endpoints.iter().flatten());
+            new.endpoints.get_or_insert_default().extend(endpoints.filter(|it| *it.backend.ip() == address));
+            new.replicas.insert(replica.clone());
+        }
     }
     new.callers = new.callers.or_else(|| known?.callers.clone());
     if new.encryption == NodeEncryption::Unchanged {
@@ -305,6 +326,7 @@ mod tests {
             subnet: Some(Subnet::new([10, 64, address, 0].into(), 24).unwrap()),
             endpoints: ports.map(|ports| ports.iter().map(endpoint).collect()),
             replicas: BTreeSet::new(),
+            kept: BTreeSet::new(),
             callers: ports.map(|_| BTreeSet::new()),
             encryption: match ports {
                 Some(_) => NodeEncryption::With(TunnelKey([address; 32])),
@@ -338,6 +360,31 @@ mod tests {
         assert_eq!(*known.nodes(), nodes(&[(1, Some(&[])), (2, Some(&[80, 81])), (3, None)]));
         assert!(known.apply(change(1, &[(2, Some(&[81]))], &[1])));
         assert_eq!(*known.nodes(), nodes(&[(2, Some(&[81])), (3, None)]));
+    }
+
+    #[test]
+    fn keeps_only_the_named_replicas_of_a_node_that_is_down() {
+        let service = ServiceKey { namespace: Name::new("shop").unwrap(), name: Name::new("db").unwrap() };
+        let (slot, revision) = (Slot::FIRST, RevisionNumber(1));
+        let replica = ListedReplica {
+            service: service.clone(),
+            slot,
+            revision,
+            address: [10, 64, 1, 2].into(),
+            is_ready: true,
+            is_slow: false,
+            role: ReplicaRole::Unchecked,
+            has_ipv6: false,
+        };
+        let before =
+            Arc::new(DirectoryEntry { replicas: [replica].into(), ..(*listing(1, Some(&[80]))).clone() });
+        let empty = listing(1, Some(&[]));
+        let keeping = |revision| {
+            let kept = [KeptReplica { service: service.clone(), slot, revision }].into();
+            completed(Arc::new(DirectoryEntry { kept, ..(*empty).clone() }), Some(&before))
+        };
+        assert_eq!(keeping(revision), before);
+        assert_eq!(keeping(RevisionNumber(2)), empty);
     }
 
     #[test]

@@ -101,8 +101,8 @@ pub use container::{
     Capabilities, CapabilityBase, ContainerSpec, ImageRef, Reservation, Resources, Ulimit, is_root_user,
 };
 pub use directory::{
-    Directory, DirectoryEntry, DirectoryUpdate, Endpoint, ListedCaller, ListedReplica, ListedService,
-    ListedServices, NodeEncryption, TunnelKey,
+    Directory, DirectoryEntry, DirectoryUpdate, Endpoint, KeptReplica, ListedCaller, ListedReplica,
+    ListedService, ListedServices, NodeEncryption, TunnelKey,
 };
 pub use event::{Event, EventKind};
 pub use feature_level::FeatureLevel;

@@ -200,10 +200,14 @@ pub struct FailedCheck {
     pub output: String,
     /// Whether the probe has passed since the start of the process, and now only times out.
     pub is_slow: bool,
+    /// Whether the replica has answered on TCP connections of others within [`FailedCheck::UNANSWERED`].
+    pub is_answering: bool,
 }
 
 impl FailedCheck {
     pub const MAX_OUTPUT_BYTES: usize = 1 << 10;
+    /// The time without any answer to a request after which a slow replica counts as hung.
+    pub const UNANSWERED: Millis = Millis::from_secs(30);
 }
 
 impl ContainerObserved {

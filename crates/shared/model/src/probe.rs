@@ -115,6 +115,11 @@ impl CheckTiming {
 }
 
 impl ServiceSpec {
+    /// Whether an unready replica gets requests while no other is ready, because its checks only time out.
+    pub fn serves_slowly(&self, seen: &crate::Observed) -> bool {
+        self.serve_unready && seen.is_slow()
+    }
+
     /// Returns the time after its start from which a container that is not ready counts as unhealthy. `None` without a
     /// readiness probe. The last failure takes up to another interval to be reported.
     pub fn unhealthy_after(&self, container: &ContainerSpec, seen: &ContainerObserved) -> Option<Millis> {

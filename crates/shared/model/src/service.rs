@@ -434,6 +434,16 @@ impl Service {
         if self.deleting_since.is_some() { 0 } else { self.spec.replicas }
     }
 
+    /// Whether the service is meant to have running replicas: it is no job, and is not scaled to 0, halted or deleted.
+    pub fn should_serve(&self) -> bool {
+        let has_slots = match self.spec.mode {
+            Mode::Replicated => self.spec.replicas > 0,
+            Mode::Global => true,
+            Mode::Job(_) => false,
+        };
+        has_slots && self.deleting_since.is_none() && self.halt().is_none()
+    }
+
     /// Whether the rollout of a job has ended with a run that may have done its work, and must not be repeated unasked.
     pub fn awaits_unknown_run(&self) -> bool {
         let Some(AwaitedRun::Created(number)) = self.rollout.awaited_run else { return false };

@@ -7,9 +7,9 @@ use std::{
 };
 
 use model::{
-    Directory, DirectoryEntry, DirectoryUpdate, Endpoint, ListedCaller, ListedProxies, ListedReplica,
-    ListedService, ListedServices, NodeEncryption, NodeId, RangeError, ReplicaRange, RevisionNumber,
-    ServiceKey, Subnet, TunnelKey,
+    Directory, DirectoryEntry, DirectoryUpdate, Endpoint, KeptReplica, ListedCaller, ListedProxies,
+    ListedReplica, ListedService, ListedServices, NodeEncryption, NodeId, RangeError, ReplicaRange,
+    RevisionNumber, ServiceKey, Subnet, TunnelKey,
 };
 use prost::{Message as _, bytes::Bytes};
 
@@ -70,6 +70,7 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
             let replicas = listing.replicas.iter().map(Into::into).collect();
             wire::Endpoints { endpoints, replicas, endpoints_with_options }
         }),
+        kept: listing.kept.iter().map(Into::into).collect(),
         callers: callers.map(|all| wire::Callers { callers: all.iter().map(Into::into).collect() }),
         tunnel_key: match listing.encryption {
             NodeEncryption::Unchanged => None,
@@ -167,6 +168,7 @@ table::conversions! {
         revision: newtype(RevisionNumber),
     }
 
+    KeptReplica as wire::KeptReplica { service: required, slot: slot, revision: newtype(RevisionNumber) }
     ListedCaller as wire::Caller {
         service: required,
         address as address_ipv4: ipv4,
@@ -205,6 +207,7 @@ impl TryFrom<wire::Listing> for (NodeId, Arc<DirectoryEntry>) {
             subnet: field::optional(wire.subnet, "subnet")?,
             endpoints: is_known.then(|| endpoints.into_iter().collect()),
             replicas: replicas.into_iter().collect(),
+            kept: field::list::<_, KeptReplica>(wire.kept, "kept")?.into_iter().collect(),
             callers: callers.map(|all| all.into_iter().collect()),
             encryption: match wire.tunnel_key {
                 None => NodeEncryption::Unchanged,
@@ -319,6 +322,7 @@ mod tests {
             subnet: None,
             endpoints: Some([endpoint].into()),
             replicas: Default::default(),
+            kept: Default::default(),
             callers: None,
             encryption: NodeEncryption::None,
             other_addresses: Default::default(),

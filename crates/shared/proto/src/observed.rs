@@ -78,7 +78,7 @@ table::conversions! {
         written as written_bytes: optional_newtype(Bytes),
         failed_check: optional,
     }
-    FailedCheck as container_observed::FailedCheck { output: same, is_slow: same }
+    FailedCheck as container_observed::FailedCheck { output: same, is_slow: same, is_answering: same }
     LimitHits as container_observed::LimitsReached {
         memory: same,
         pids: same,

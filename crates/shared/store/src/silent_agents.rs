@@ -1,6 +1,8 @@
-//! Tells a silent agent from a dead host. The replicas of the first still run, so they serve until others do.
+//! Tells a silent agent from a dead host. The replicas of the first still run, so they serve until they are replaced.
 
-use model::{Desired, FeatureLevel, Millis, Mode, Node, OnPartition, Replica, StopReason, Timestamp};
+use model::{
+    Desired, FeatureLevel, Millis, Mode, Node, OnPartition, Replica, StopReason, Timestamp, UnreachableReason,
+};
 
 use crate::{Observations, State};
 
@@ -21,35 +23,57 @@ impl Observations {
         })
     }
 
-    /// Whether a replica keeps its endpoint although its node is down: it was ready, its host answers, no replica of
-    /// another node is ready, and none has taken over its slot or its volumes. Leases and primaries have their own rules.
+    /// Like [`Observations::host_answers`], but without waiting for the tests of nodes that have just connected. Agents
+    /// cannot get back an endpoint that the leader does not know, so only a failed test may take it from them.
+    pub fn host_may_answer(&self, node: &Node, now: Timestamp) -> bool {
+        let id = node.info.id;
+        let witnesses = self
+            .nodes()
+            .filter(|(other, report)| self.is_ready(**other) && report.level >= FeatureLevel::REPAIRS);
+        let results =
+            witnesses.filter_map(|(other, _)| Some(!self.symptoms(*other)?.unreachable.contains(&id)));
+        !node.info.address.is_loopback() && results.max().unwrap_or_else(|| self.awaits_host_test(node, now))
+    }
+
+    /// Whether the silence of a node is too short for the others to have tested its host.
+    pub fn awaits_host_test(&self, node: &Node, now: Timestamp) -> bool {
+        self.unreachable_since(node.info.id).is_some_and(|since| now.since(since) < Observations::HOST_TEST)
+    }
+
+    /// Whether a replica keeps its endpoint although its node is down: it was ready as far as this leader knows, its host
+    /// answers, and it has no replacement.
     pub fn outlasts_its_agent(&self, state: &State, replica: &Replica, now: Timestamp) -> bool {
-        let node = |replica: &Replica| state.node(replica.node?);
-        let is_ready =
-            |replica: &Replica| self.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some());
-        let is_substitute = |other: &Replica| {
-            let was_ready = self.replica(other.id).is_some_and(|seen| seen.timeline.ready.is_some());
-            let has_taken_over = other.slot == replica.slot && was_ready;
-            state.is_on_live_node(other)
+        let Some(node) = replica.node.and_then(|node| state.node(node)) else { return false };
+        let silence = self.node(node.info.id).and_then(|report| report.unreachable_reason);
+        let may_be_ready = silence == Some(UnreachableReason::NotConnectedYet)
+            || self.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some());
+        node.down_since.is_some()
+            && may_be_ready
+            && self.host_answers(node, now)
+            && self.lacks_replacement(state, replica)
+    }
+
+    /// Whether a replica of a node that is down is still wanted, and no other has taken over its slot or its volumes.
+    /// After a rollout, any replica replaces an outdated one. Leases and primaries have their own rules.
+    pub fn lacks_replacement(&self, state: &State, replica: &Replica) -> bool {
+        let Some(service) = state.service(&replica.service) else { return false };
+        let is_current = replica.revision == service.revision;
+        let is_replacement = |other: &Replica| {
+            (other.slot == replica.slot || !is_current && service.rollout.phase.is_over())
                 && other.run.is_none()
-                && (has_taken_over || other.desired == Desired::Running && is_ready(other))
+                && state.is_on_live_node(other)
+                && self.replica(other.id).is_some_and(|seen| seen.timeline.ready.is_some())
         };
-        let is_wanted = state.service(&replica.service).is_some_and(|service| {
-            let is_lost = matches!(replica.stop_reason, Some(StopReason::NodeDown { .. }));
-            let is_kept =
-                replica.desired == Desired::Running || is_lost && replica.revision == service.revision;
-            is_kept
-                && service.deleting_since.is_none()
-                && (service.spec.replicas > 0 || service.spec.mode == Mode::Global)
-        });
+        let is_lost = matches!(replica.stop_reason, Some(StopReason::NodeDown { .. }));
+        let has_slot = service.spec.mode == Mode::Global || replica.slot.get() <= service.spec.replicas;
         let is_unfenced = state.template_of(replica).is_some_and(|template| {
             template.on_partition == OnPartition::Continue && template.main.health.primary.is_none()
         });
-        is_wanted
-            && !state.has_replaced_copy(replica)
+        service.should_serve()
+            && replica.run.is_none()
+            && (replica.desired == Desired::Running || is_lost && is_current && has_slot)
             && is_unfenced
-            && is_ready(replica)
-            && node(replica).is_some_and(|it| it.down_since.is_some() && self.host_answers(it, now))
-            && !state.replicas_of(&replica.service).any(|other| is_substitute(other))
+            && !state.has_replaced_copy(replica)
+            && !state.replicas_of(&replica.service).any(|other| is_replacement(other))
     }
 }

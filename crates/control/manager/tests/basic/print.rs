@@ -446,7 +446,9 @@ fn directory(news: &DirectoryUpdate) -> String {
             NodeEncryption::None => "-key".to_owned(),
             NodeEncryption::With(key) => format!("+key{}", key.0[0]),
         };
-        format!(" n{}={subnet}{endpoints}{key}", node.0)
+        let kept: String =
+            listing.kept.iter().map(|it| format!(" keeps {}.{}", it.service, it.slot)).collect();
+        format!(" n{}={subnet}{endpoints}{key}{kept}", node.0)
     };
     // The high bits of a version are the leader's term.
     const LOW: u64 = 0xffff_ffff;

@@ -273,10 +273,13 @@ impl Script {
                 ["standby"] => seen.is_primary = false,
                 ["listening"] => seen.listens = true,
                 ["unready"] => crate::support::unready(seen, now),
-                ["slow"] => {
+                [kind @ ("slow" | "overloaded")] => {
                     crate::support::unready(seen, now);
-                    seen.containers[0].failed_check =
-                        Some(model::FailedCheck { is_slow: true, ..Default::default() });
+                    seen.containers[0].failed_check = Some(model::FailedCheck {
+                        is_slow: true,
+                        is_answering: *kind == "overloaded",
+                        ..Default::default()
+                    });
                 }
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),

@@ -88,7 +88,7 @@ pub(crate) async fn wait(host: Host, id: ContainerId, condition: Condition, even
 }
 
 /// Lists sockets in the network namespace of a running container.
-async fn observe<T: Send + 'static>(
+pub(super) async fn observe<T: Send + 'static>(
     host: &Host,
     id: &ContainerId,
     list: fn() -> Result<T, network::Error>,

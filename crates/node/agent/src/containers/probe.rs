@@ -14,7 +14,11 @@ use hyper_util::rt::TokioIo;
 use model::{HostName, Millis};
 use tokio::net::TcpStream;
 
-use crate::{containers::exec, fault::classify, host::Host};
+use crate::{
+    containers::{exec, ports},
+    fault::classify,
+    host::Host,
+};
 
 /// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.
 pub(crate) async fn run(
@@ -51,7 +55,17 @@ async fn run_once(
         Ok(Err(error)) => (error, false),
         Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")), true),
     };
-    Err(ProbeFailure { error, is_late, output: String::from_utf8_lossy(&output).trim().to_owned() })
+    let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
+    let connections = match is_late && has_own_sockets() {
+        true => ports::observe(host, id, network::incoming_connections).await,
+        false => None,
+    };
+    Err(ProbeFailure {
+        error,
+        is_late,
+        connections,
+        output: String::from_utf8_lossy(&output).trim().to_owned(),
+    })
 }
 
 /// Connects to the first of the addresses that accepts. They have the same port.

@@ -75,6 +75,7 @@ mod tests {
         let entry = |number: u64| DirectoryEntry {
             name: Name::new("host").unwrap(),
             address: Ipv4Addr::LOCALHOST,
+            kept: Default::default(),
             other_addresses: BTreeSet::new(),
             subnet: Some(format!("10.64.{number}.0/24").parse().unwrap()),
             endpoints: None,

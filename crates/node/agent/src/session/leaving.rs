@@ -60,6 +60,7 @@ mod tests {
             replicas: replicas.iter().map(caller).map(replica).collect(),
             callers: Some(callers.iter().map(caller).collect()),
             encryption: Default::default(),
+            kept: Default::default(),
             other_addresses: Default::default(),
         };
         Some(leaving.update(&own)?.iter().map(|address| address.octets()[3]).collect())

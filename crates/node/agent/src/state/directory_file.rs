@@ -42,6 +42,7 @@ mod tests {
             replicas: Default::default(),
             callers: None,
             encryption: Default::default(),
+            kept: Default::default(),
             other_addresses: Default::default(),
         };
         let directory = Directory::restored(

@@ -2847,6 +2847,9 @@ pub mod container_observed {
         /// Whether the probe has passed since the start of the process, and now only times out.
         #[prost(bool, tag = "2")]
         pub is_slow: bool,
+        /// Whether the replica has answered on connections of others lately.
+        #[prost(bool, tag = "3")]
+        pub is_answering: bool,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Waiting {}
@@ -14053,6 +14056,18 @@ pub mod directory {
         /// Further addresses at which the node may be reached.
         #[prost(fixed32, repeated, tag = "8")]
         pub other_addresses_ipv4: ::prost::alloc::vec::Vec<u32>,
+        /// The replicas whose previous entries and endpoints stay valid, beside `endpoints`. Since feature level 24.
+        #[prost(message, repeated, tag = "9")]
+        pub kept: ::prost::alloc::vec::Vec<KeptReplica>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct KeptReplica {
+        #[prost(message, optional, tag = "1")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        #[prost(uint32, tag = "2")]
+        pub slot: u32,
+        #[prost(uint64, tag = "3")]
+        pub revision: u64,
     }
     /// The replicas with an address that are not in `endpoints`, because they do not serve. They may connect to services.
     #[derive(Clone, PartialEq, ::prost::Message)]

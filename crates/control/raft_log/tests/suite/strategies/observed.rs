@@ -102,9 +102,10 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
         cpu,
     });
     let image_probe = option::of(super::spec::probe());
-    let check = option::of(
-        (".{0,9}", bool::ANY).prop_map(|(output, is_slow)| model::FailedCheck { output, is_slow }),
-    );
+    let check =
+        option::of((".{0,9}", bool::ANY, bool::ANY).prop_map(|(output, is_slow, is_answering)| {
+            model::FailedCheck { output, is_slow, is_answering }
+        }));
     (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size()), check)
         .prop_map(|(name, state, restarts, last_exit, image_probe, limits, written, failed_check)| {
             ContainerObserved { failed_check, name, state, restarts, last_exit, image_probe, limits, written }
@@ -378,6 +379,14 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
     let replicas = (btree_set(replica, 0..3), option::of(btree_set(caller, 0..3)), encryption);
     let listing = (name(), address(), option::of(subnet()), endpoints, replicas).prop_map(
         |(name, address, subnet, endpoints, (replicas, callers, encryption))| {
+            let kept = replicas
+                .iter()
+                .map(|it| model::KeptReplica {
+                    service: it.service.clone(),
+                    slot: it.slot,
+                    revision: it.revision,
+                })
+                .collect();
             let replicas = if endpoints.is_some() { replicas } else { BTreeSet::new() };
             Arc::new(DirectoryEntry {
                 name,
@@ -385,6 +394,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                 subnet,
                 endpoints,
                 replicas,
+                kept,
                 callers,
                 encryption,
                 other_addresses: Default::default(),

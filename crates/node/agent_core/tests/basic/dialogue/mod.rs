@@ -437,6 +437,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         replicas: service.map(replica).into_iter().collect(),
         callers: None,
         encryption: Default::default(),
+        kept: Default::default(),
         other_addresses: Default::default(),
     };
     (NodeId(number(id)), Arc::new(listing))
@@ -454,6 +455,7 @@ fn probe_result(words: &[&str]) -> Result<(), agent_core::ProbeFailure> {
     ok_or_error(reason).map_err(|error| agent_core::ProbeFailure {
         error,
         is_late: reason == ["late"],
+        connections: None,
         output,
     })
 }
