@@ -148,6 +148,20 @@ impl Script {
                 let (_, session) = self.agent(node).session.unwrap();
                 Event::SessionProxy { session, report: crate::stages::report(service, counts) }
             }
+            [node, "fails", service, route, samples] => {
+                let (_, session) = self.agent(node).session.unwrap();
+                let sample = model::RouteSample {
+                    service: key(service),
+                    route: (*route).to_owned(),
+                    failed_percent: 100,
+                    outliers: Vec::new(),
+                    rise: None,
+                };
+                let routes = vec![sample; samples.parse().unwrap()];
+                let report =
+                    model::ProxyReport { draining: Default::default(), responses: Vec::new(), routes };
+                Event::SessionProxy { session, report }
+            }
             ["bye", node] => {
                 let (_, session) = self.agent(node).session.take().unwrap();
                 Event::SessionClosed { session }
