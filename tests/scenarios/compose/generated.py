@@ -8,6 +8,7 @@ import json
 import random
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
+from enum import Enum
 
 from scenarios.harness.registry import REGISTRY
 
@@ -23,6 +24,19 @@ LIST = (
 # Prints the time at which the container's program has started: field 22 in proc_pid_stat(5).
 START_TIME = "set -- $(cat /proc/1/stat); echo ${22}"
 CRASH = "kill -USR1 1"
+EDIT_FOLDER = "edit of a folder"
+ARCHIVE_FOLDER = "archive of a folder"
+REPLACE_FOLDER = "replacement of a folder"
+DELETE_FOLDER = "deletion of a folder"
+FROM_LAPTOP = "deploy from a laptop"
+
+
+class Place(Enum):
+    """The machine with wharf's checkout, and the meaning of its relative mounts."""
+
+    LAPTOP = "on a laptop"
+    HOST = "on a host"
+    HOST_FOLDERS = "on a host, with `folders: host`"
 
 
 @dataclass(frozen=True)
@@ -34,6 +48,12 @@ class Mount:
     files: tuple[str, ...] = ()
     # Whether a fresh checkout has the source.
     tracked: bool = False
+
+    def is_relative(self) -> bool:
+        return self.source.startswith(".")
+
+    def is_file(self) -> bool:
+        return self.files == ("",)
 
 
 @dataclass(frozen=True)
@@ -79,6 +99,17 @@ class Service:
 
 
 @dataclass
+class FolderAction:
+    """An action of the user on the source of a relative mount. The kind of the step says which."""
+
+    mount: Mount
+    # The index of the command line that follows the action.
+    before: int
+    # The files that an edit or a replacement writes.
+    files: dict[str, File] = field(default_factory=dict)
+
+
+@dataclass
 class Step:
     kind: str
     service: str = ""
@@ -86,6 +117,7 @@ class Step:
     files: dict[str, File | None] = field(default_factory=dict)
     # The words after `compose` of each command line. Both programs get them as they are.
     commands: list[list[str]] = field(default_factory=list)
+    action: FolderAction | None = None
 
 
 class Project:
@@ -111,6 +143,10 @@ class Project:
         # The command that gets a new image for `web`. Without one, both engines have loaded it.
         self.image_verb = [None, "pull", "build"][seed % 3]
         self.release = 1
+        self.place = [Place.HOST_FOLDERS, Place.LAPTOP, Place.HOST_FOLDERS, Place.HOST][seed % 4]
+        self.has_host_folders = self.place is Place.HOST_FOLDERS
+        # The sources that the user has deleted, and that the engines may have created again.
+        self.deleted: tuple[str, ...] = ()
 
     def new_service(self, policies: list[str | None], share: float) -> Service:
         mounts = [mount for mount in self.mounts if self.random.random() < share]
@@ -128,15 +164,18 @@ class Project:
     def next_step(self, tag: str) -> Step:
         """Chooses a step, and changes the project accordingly. The tag marks the lines that its commands write."""
         chance = self.random
+        if self.local_mounts() and not self.is_blocked() and chance.random() < 0.35:
+            return self.next_folder_step()
         if self.image_verb and not self.is_blocked() and chance.random() < 0.25:
             return self.next_release(self.image_verb)
-        kinds = ["up", "remount", "restart", "run", "down", "down -v", "checkout", *["edit", "scale"] * 2]
+        kinds = ["up", "remount", "restart", "run", "down", "down -v", *["edit", "scale"] * 2]
+        kinds += [FROM_LAPTOP] * 4 if self.has_host_folders else ["checkout"]
         kinds += ["recreate", "stop", "kill", "pause", "rm", "down SERVICE", "exec", "crash"]
         kinds += ["files"] * 3 * any(it.tracked for it in self.mounts) + ["script"] * 3 * (SCRIPT in self.services)
         kind = chance.choice(["up", "script", "script"] if self.is_blocked() else kinds)
         name = SCRIPT if kind == "script" else chance.choice(list(self.services) if kind == "restart" else self.servers)
         step, service = Step(kind, name), self.services[name]
-        if kind in ("edit", "script", "remount"):
+        if kind in ("edit", "script", "remount", FROM_LAPTOP):
             service.version += 1
         if kind == "script":
             self.failing = self.can_fail and not self.failing and chance.random() < 0.6
@@ -151,6 +190,31 @@ class Project:
         self.files = {path: file for path, file in (self.files | step.files).items() if file}
         step.commands = self.commands(kind, name, tag)
         return step
+
+    def local_mounts(self) -> list[tuple[str, Mount]]:
+        """Returns the relative mounts of all servers, each with the name of its service."""
+        return [(name, it) for name in self.servers for it in self.services[name].mounts if it.is_relative()]
+
+    def next_folder_step(self) -> Step:
+        """Chooses a step as the manuals of applications have them: `stop`, `tar` and `start`, for example."""
+        chance, up = self.random, ["up", "-d"]
+        name, mount = chance.choice(self.local_mounts())
+        kind = chance.choice([EDIT_FOLDER, ARCHIVE_FOLDER, *[REPLACE_FOLDER, DELETE_FOLDER] * (not mount.is_file())])
+        if kind == ARCHIVE_FOLDER:
+            return Step(kind, name, commands=[["stop"], ["start"]], action=FolderAction(mount, 1))
+        # Containers append to the first file, so it can be a conflict. The added one never is.
+        suffixes = [] if kind == DELETE_FOLDER else [*mount.files[:1], *["/local.txt"] * (not mount.is_file())]
+        files = {mount.source + suffix: self.new_file(mount, suffix) for suffix in suffixes}
+        if kind == EDIT_FOLDER:
+            self.files |= files
+            return Step(kind, name, commands=[["restart", "--no-deps", name], up], action=FolderAction(mount, 0, files))
+        if kind == REPLACE_FOLDER and not mount.read_only:
+            # A saved folder has early data, and lacks the rest.
+            files[f"{mount.source}/step1-{name}1"] = File(f"written-step1-{name}1\n", self.user, 0o640)
+        self.files = {path: it for path, it in self.files.items() if not path.startswith(f"{mount.source}/")} | files
+        self.deleted += (mount.source if kind == DELETE_FOLDER else f"{mount.source}/",)
+        commands = chance.choice([[["down"], up], [["down"], up], [["stop"], ["start"], up]])
+        return Step(kind, name, commands=commands, action=FolderAction(mount, 1, files))
 
     def next_release(self, verb: str) -> Step:
         """Changes the image at its source. Only new containers get it, and only after the verb."""
@@ -209,7 +273,7 @@ class Project:
                 return [up]
 
     def is_ignored(self, path: str) -> bool:
-        return any(not it.tracked and it.source[:1] == "." and path.startswith(it.source) for it in self.mounts)
+        return any(not it.tracked and it.is_relative() and path.startswith(it.source) for it in self.mounts)
 
     def remount(self, service: Service) -> None:
         """Adds a mount, or changes whether a mount of project files is read-only."""
@@ -223,7 +287,7 @@ class Project:
     def change_files(self) -> dict[str, File | None]:
         changes = {}
         for mount in self.random.choices([it for it in self.mounts if it.tracked], k=2):
-            name = "" if mount.files == ("",) else self.random.choice([*mount.files, "/added.txt"])
+            name = "" if mount.is_file() else self.random.choice([*mount.files, "/added.txt"])
             deletes = name and mount.source + name in self.files and self.random.random() < 0.35
             changes[mount.source + name] = None if deletes else self.new_file(mount, name)
         return changes
@@ -236,9 +300,10 @@ class Project:
             if mount in skipped:
                 continue
             # Docker creates the other folders for root, whereas wharf gives them to the container's user.
-            if self.user and not (mount.tracked or mount.target in ("/m/named", "/m/image", "/m/host-old")):
+            is_checked_out = mount.tracked and not mount.source.startswith(self.deleted)
+            if self.user and not (is_checked_out or mount.target in ("/m/named", "/m/image", "/m/host-old")):
                 continue
-            if mount.files != ("",):
+            if not mount.is_file():
                 commands.append(f"echo written-{tag} >{mount.target}/{tag}")
             if appends and mount.files:
                 path = mount.target + mount.files[0]
@@ -272,4 +337,5 @@ class Project:
             services["web"] |= {"image": f"{self.name}-{'docker' if additions else 'wharf'}", "build": "image"}
         if self.awaited:
             services["web"]["depends_on"] = {SCRIPT: {"condition": "service_completed_successfully"}}
-        return json.dumps({"services": services, "volumes": {"store": {}}}, indent=1)
+        setting = {"x-wharf": {"folders": "host"}} if self.has_host_folders else {}
+        return json.dumps({"services": services, "volumes": {"store": {}}} | setting, indent=1)

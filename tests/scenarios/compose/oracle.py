@@ -13,15 +13,18 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from scenarios.compose.engines import DockerDaemon, Reports, start_docker
+from scenarios.compose.engines import (
+    DockerDaemon,
+    Reports,
+    add_reference_option,
+    start_docker,
+)
 from scenarios.compose.sequence import DRAIN, RESTORE, Sequence
 from scenarios.harness.cluster import (
     HOSTS,
-    REPOSITORY,
     Cluster,
     Failure,
     enter_private_host,
-    program,
     run,
 )
 from scenarios.harness.images import write_busybox
@@ -32,9 +35,7 @@ EVENTS = {DRAIN: Cluster.drain, "a reboot": Cluster.reboot, "a power loss": Clus
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    prepared = REPOSITORY / "target/compose/bin/docker-compose"
-    reference = os.environ.get("DOCKER_COMPOSE", str(prepared) if prepared.exists() else "docker-compose")
-    parser.add_argument("--reference", type=program, default=reference, help="default: $DOCKER_COMPOSE, or %(default)s")
+    add_reference_option(parser)
     for option, default, text in [
         ("--first", 1, "the first seed"),
         ("--sequences", 20, "the number of seeds"),
@@ -71,6 +72,8 @@ def run_batch(cluster: Cluster, docker: DockerDaemon, batch: list[Sequence], arg
 def print_summary(sequences: list[Sequence]) -> None:
     steps = Counter(step for it in sequences for step in it.steps)
     print("steps:", ", ".join(f"{step}: {count}" for step, count in steps.most_common()))
+    places = Counter(it.project.place.value for it in sequences)
+    print("checkouts:", "; ".join(f"{count} {place}" for place, count in places.most_common()))
     for kind, count in Counter(kind for it in sequences for kind, _ in it.verdicts.excused).most_common():
         print(f"excused: {count:4} {kind}")
     failed = [it for it in sequences if it.verdicts.faults]

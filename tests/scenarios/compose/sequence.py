@@ -13,11 +13,13 @@ from pathlib import Path
 
 from scenarios.compose.engines import Docker, Reports, Wharf
 from scenarios.compose.generated import (
+    ARCHIVE_FOLDER,
     CRASH,
     LIST,
     OWN_FILES,
     SCRIPT,
     START_TIME,
+    FolderAction,
     Project,
     Step,
 )
@@ -33,7 +35,7 @@ LIST_RUNNING = ["ps", "--services", "--status", "running"]
 
 
 class Refusal(Exception):
-    """wharf has refused a step and named the mount. The sequence ends there."""
+    """wharf has refused a step or kept the data of a changed folder, and named the mount. The sequence ends there."""
 
 
 class Sequence:
@@ -41,6 +43,7 @@ class Sequence:
         self.seed, self.reports, self.keep_going = seed, reports, keep_going
         self.project = Project(seed)
         self.log = [f"files (absolute ones on host-{self.project.host_with_content}): {describe(self.project.files)}"]
+        self.log.append(f"wharf's checkout is {self.project.place.value}")
         self.docker = Docker(self.project, reference, self.log)
         self.wharf = Wharf(self.project, cluster, self.log)
         self.verdicts = Verdicts(self.project)
@@ -69,18 +72,48 @@ class Sequence:
         writes, appends = (self.project.random.random() < share for share in (0.8, 0.35))
         self.begin(step, f"{step.service} {describe(step.files)}")
         self.log.append(json.dumps(json.loads(self.project.compose_file({}))))
-        self.wharf.checkout.update(step)
+        self.wharf.update(step)
         if self.project.image_verb == "pull" and (step.kind == "pull" or len(self.steps) == 1):
             config = BUSYBOX_CONFIGS[self.project.services["web"].image] | {"Env": [f"RELEASE={self.project.release}"]}
             publish(f"{self.project.name}:1", self.wharf.cluster.folder / "busybox.tar", config)
         if step.kind == "crash":
             self.crash(step.service)
+        earlier = self.list_files(self.wharf, step.service) if self.verdicts.changed_folder else ""
         for number, words in enumerate(step.commands):
+            if step.action and step.action.before == number:
+                self.act_on_folder(step.kind, step.action)
             result = self.run_wharf(step, words, f"written-{tag}-input\n")
             if number == 0:
                 self.docker.checkout.update(step)
             self.compare_command(step, words, self.docker.compose(words, f"written-{tag}-input\n"), result)
+            if step.action and number >= step.action.before and step.kind != ARCHIVE_FOLDER:
+                self.compare_folder(step.service, words[0], earlier)
         self.compare(lambda service, rank: self.project.writes(service, f"{tag}-{service}{rank}", appends) * writes)
+
+    def act_on_folder(self, kind: str, action: FolderAction) -> None:
+        self.log.append(f"{kind}: {action.mount.source} {describe(action.files)}")
+        checkouts = self.docker.checkout, self.wharf.checkout
+        if kind == ARCHIVE_FOLDER:
+            self.verdicts.compare_archives(action.mount, *(it.archive(action.mount) for it in checkouts))
+            return
+        for checkout in checkouts:
+            checkout.change_folder(kind, action)
+
+    def list_files(self, engine: Docker | Wharf, service: str) -> str:
+        replicas = wait_for("the replicas", self.replicas) if engine is self.wharf else self.containers
+        return engine.shell(replicas[service][0], LIST)
+
+    def compare_folder(self, service: str, verb: str, earlier: str) -> None:
+        """Compares the files after a command that follows a local change. `earlier` is wharf's listing before that."""
+        listings = [self.list_files(engine, service) for engine in (self.docker, self.wharf)]
+        if self.project.has_host_folders:
+            self.verdicts.compare_files(service, verb, *listings)
+            return
+        is_equal = self.verdicts.compare_folder(verb, earlier, *listings)
+        if verb == "up":
+            self.verdicts.changed_folder = None
+            if not is_equal:
+                raise Refusal
 
     def begin(self, step: Step, details: str) -> None:
         self.steps.append(step.kind)
@@ -98,6 +131,9 @@ class Sequence:
         result = attempt()
         has_begun = re.search(r"\(revision \d|up to date", result.stdout + result.stderr)
         changes_mounts = step.kind in ("checkout", "files", "remount", "scale")
+        if result.returncode and self.verdicts.changed_folder and self.verdicts.refused_mounts(result.stderr):
+            self.verdicts.excused.add((f"`{words[0]}` after the {step.kind} is refused, which ends the sequence", ""))
+            raise Refusal
         if result.returncode and not has_begun and changes_mounts and self.verdicts.refused_mounts(result.stderr):
             self.compare()
             if words[0] != "up" or step.kind not in ("checkout", "files") or "--change-mounts" not in result.stderr:
@@ -189,7 +225,7 @@ class Sequence:
     def restore(self) -> None:
         """Makes a backup, writes only under wharf, and restores the backup. Both engines then have the same files again.
 
-        Folders of hosts are left out, because a restore turns them into volumes.
+        Absolute folders are left out, because a restore turns them into volumes. Single files of hosts have no backups.
         """
         if self.project.is_blocked():
             return
@@ -198,11 +234,13 @@ class Sequence:
         self.compare(lambda service, rank: self.project.writes(service, f"saved-{service}{rank}", appends=True))
         backups = self.wharf.back_up_volumes()
         skipped = [OWN_FILES, *(mount for mount in self.project.mounts if mount.source.startswith("/"))]
+        if self.project.has_host_folders:
+            skipped += [it for service in self.project.services.values() for it in service.mounts if it.is_file()]
         for service, replicas in self.replicas().items():
             for replica in replicas:
                 self.wharf.shell(replica, self.project.writes(service, "unsaved", appends=True, skipped=skipped) + ":")
         for backup, content in backups.items():
-            if volumes := [name for name in content if "/host--" not in name]:
+            if volumes := [name for name in content if "/host--srv--" not in name]:
                 self.wharf.backup("restore", *volumes, "--at", backup)
                 self.verdicts.restored += volumes
         self.recover()

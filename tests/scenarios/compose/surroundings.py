@@ -5,20 +5,18 @@ The exit code is 1 if a difference has no entry in `REASONS`. Needs root and `te
 
 import argparse
 import json
-import os
 import re
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from scenarios.compose.engines import start_docker
+from scenarios.compose.engines import add_reference_option, start_docker
 from scenarios.harness.cluster import (
     REPOSITORY,
     Cluster,
     enter_private_host,
     expect,
-    program,
     run,
     wait_for,
 )
@@ -163,9 +161,7 @@ def differences(docker: dict[str, View], wharf: dict[str, View]) -> dict[str, li
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    prepared = REPOSITORY / "target/compose/bin/docker-compose"
-    reference = os.environ.get("DOCKER_COMPOSE", str(prepared) if prepared.exists() else "docker-compose")
-    parser.add_argument("--reference", type=program, default=reference, help="default: $DOCKER_COMPOSE, or %(default)s")
+    add_reference_option(parser)
     arguments = enter_private_host(parser)
     cluster = Cluster(arguments.wharf)
     folder = cluster.folder / "seen"

@@ -2,17 +2,20 @@
 
 A message excuses a difference only in the step that prints it, only if it is about that kind of difference, and only if it
 names the path, volume or service. Otherwise the note that each writable folder gets would excuse everything in it. An
-excused difference may then last, but not grow.
+excused difference may then last, but not grow. With `folders: host`, no message excuses a difference in a relative mount.
 """
 
 import re
 from collections import defaultdict
 
 from scenarios.compose.generated import (
+    ARCHIVE_FOLDER,
     IMAGE_VOLUME,
     OWN_FILES,
+    REPLACE_FOLDER,
     SCRIPT,
     Mount,
+    Place,
     Project,
     Step,
 )
@@ -39,7 +42,7 @@ def messages(output: str) -> list[str]:
 
 def names(message: str, mount: Mount, service: str) -> bool:
     """Returns whether a message has the mount's source, target or volume."""
-    if mount.source.startswith("."):
+    if mount.is_relative():
         top = mount.source.split("/")[1]
         words = [f"./{top}", f"dir--{top}", f"file--{top.split('.')[0]}"]
     elif mount.source:
@@ -55,6 +58,12 @@ class Verdicts:
         self.step = Step("")
         # The messages of the current step.
         self.messages: list[str] = []
+        # The messages of the latest command.
+        self.latest_messages: list[str] = []
+        # Whether any message has named `folders: host`.
+        self.knows_setting = False
+        # The mount whose source the user has changed without `folders: host`, until the next `up`.
+        self.changed_folder: Mount | None = None
         # The services that had a replica on the node that the current step drains.
         self.drained: set[str] = set()
         # The volumes that the current step restores.
@@ -69,28 +78,35 @@ class Verdicts:
 
     def begin(self, step: Step) -> None:
         self.step, self.messages, self.drained = step, [], set()
+        needs_deploy = step.kind != ARCHIVE_FOLDER and not self.project.has_host_folders
+        self.changed_folder = step.action.mount if step.action and needs_deploy else None
         self.restored = []
         if step.kind == "down -v":
             anonymous = (IMAGE_VOLUME.target, "/m/anonymous")
             self.lasting = {difference for difference in self.lasting if not difference[0].startswith(anonymous)}
 
     def read(self, output: str) -> None:
-        self.messages += messages(output)
+        self.latest_messages = messages(output)
+        self.messages += self.latest_messages
+        self.knows_setting |= "folders: host" in output
 
     def refused_mounts(self, output: str) -> list[str]:
         errors = "\n".join(it for it in messages(output) if it.startswith("error"))
         services = self.project.services.items()
-        return [mount.target for name, it in services for mount in it.mounts if names(errors, mount, name)]
+        named = [mount for name, it in services for mount in it.mounts if names(errors, mount, name)]
+        return [mount.target for mount in named if not (mount.is_relative() and self.project.has_host_folders)]
 
     def replacement(self, service: str) -> str | None:
         """Returns the reason for which wharf may replace containers of a service that Docker keeps."""
         if service in self.drained:
             return "drain replaces a container (needs no message)"
         mounts = [*self.project.services[service].mounts, IMAGE_VOLUME]
-        if any(names(volume, mount, service) for volume in self.restored for mount in mounts):
+        restored = [re.sub(rf"host--opt--.*{self.project.name}--", "dir--", volume) for volume in self.restored]
+        if any(names(volume, mount, service) for volume in restored for mount in mounts):
             return "restore of its volume replaces a container"
         has_revision = any(re.search(rf"\b{service}\b.*\(revision \d", message) for message in self.messages)
-        if has_revision and self.step.kind in ("files", "checkout", "remount"):
+        changes_files = self.step.action or self.step.kind in ("files", "checkout", "remount")
+        if has_revision and changes_files and not self.project.has_host_folders:
             return "changed files of the project replace a container"
         return None
 
@@ -119,6 +135,8 @@ class Verdicts:
                 continue
             mounts = [it for it in self.project.services[service].mounts if f"{path}/".startswith(f"{it.target}/")]
             mount = max(mounts, key=lambda it: len(it.target), default=IMAGE_VOLUME)
+            if self.changed_folder and names(mount.source, self.changed_folder, service):
+                continue
             details = f"{viewer} {path}: Docker has {wanted[path]}, wharf has {got[path]}"
             if path.startswith(OWN_FILES.target) and not wanted[path]:
                 kind, fault = self.retention(service), "own file outlives its container"
@@ -135,6 +153,55 @@ class Verdicts:
             else:
                 self.faults.append((fault, details))
 
+    def is_called_stale(self, mount: Mount) -> bool:
+        """Returns whether `stop` or `down` has said in this step that the local source lacks data."""
+        return any("local folders lack" in it and names(it, mount, self.step.service) for it in self.messages)
+
+    def compare_archives(self, mount: Mount, wanted: dict[str, str], got: dict[str, str]) -> None:
+        self.compared += len(wanted | got)
+        if wanted == got:
+            return
+        has_advice = self.project.place is Place.LAPTOP or self.knows_setting
+        if self.is_called_stale(mount) and has_advice and not self.project.has_host_folders:
+            self.excused.add(("archive of a local folder lacks the data of its volume", mount.source))
+        else:
+            self.faults.append((f"different archive of {mount.source}", f"Docker has {wanted}, wharf has {got}"))
+
+    def compare_folder(self, verb: str, earlier: str, of_docker: str, of_wharf: str) -> bool:
+        """Returns whether `changed_folder` has Docker's content. Otherwise it needs a message.
+
+        A data folder takes all local changes or none. Files that containers have created may stay beside the changes,
+        unless the local folder has some of them: it is then a saved state, and the result would be a mixture.
+        """
+        mount = self.changed_folder
+        assert mount
+        excused = {path for path, _, only_wharf in self.lasting if any(not line[0].isdigit() for line in only_wharf)}
+
+        def content(listing: str) -> dict[str, Entry]:
+            files = parse(listing).items()
+            return {path: it[1:] for path, it in files if f"{path}/".startswith(f"{mount.target}/") and path not in excused}
+
+        before, wanted, got = map(content, (earlier, of_docker, of_wharf))
+        self.compared += len(wanted | got)
+        if wanted == got:
+            return True
+        subject = f"`{verb}` after the {self.step.kind}"
+        details = f"{mount.target} had {before}; Docker has {wanted}, wharf has {got}"
+        keeps_data = all(written(entry) <= written(got.get(path, [])) for path, entry in before.items())
+        created = {path: entry for path, entry in before.items() if written(entry) == set(entry)}
+        takes_all = got == created | wanted
+        is_saved_state = self.step.kind == REPLACE_FOLDER and f"{mount.target}/step1-{self.step.service}1" in created
+        is_code = self.project.uses_git and mount.tracked and mount.files
+        if not (got == before or (takes_all and not is_saved_state) or (is_code and keeps_data)):
+            self.faults.append((f"{subject} merges two states", details))
+        elif takes_all and self.is_called_stale(mount):
+            self.excused.add((f"{subject} keeps the files that containers have created", mount.source))
+        elif any(it.startswith("warning") and names(it, mount, self.step.service) for it in self.latest_messages):
+            self.excused.add((f"{subject} keeps earlier files", mount.source))
+        else:
+            self.faults.append((f"{subject} keeps earlier files without a warning", details))
+        return False
+
     def excuse(self, service: str, mount: Mount, path: str, wanted: Entry, got: Entry) -> str | None:
         user = self.project.user
         about = [it for it in self.messages if names(it, mount, service)]
@@ -145,12 +212,18 @@ class Verdicts:
         if mount.source.startswith("/"):
             is_spread = mount.read_only and (self.project.services[service].scale or 1) > 1
             return "read-only host folder differs between nodes" if is_spread and warnings and not got else None
-        if not mount.source.startswith("."):
+        if not mount.is_relative() or self.project.has_host_folders:
             return None
         if wanted and got == [re.sub("^0:0 ", f"{user}:{user} ", wanted[0]), *wanted[1:]]:
             return "root's file belongs to the container's user (needs no message)"
         if wanted and got and wanted[1:] == got[1:] and any("keep their deployed owners" in it for it in about):
             return "file keeps its deployed owner or mode"
+        has_users_owner = wanted and got == [re.sub(r"^\S+", f"{user}:{user}", wanted[0]), *wanted[1:]]
+        # The note can be about another mount of the same folder.
+        related = [it for it in self.project.mounts if names(it.source, mount, service)]
+        notes = "\n".join(it for it in self.messages if "go to the user of its container" in it)
+        if has_users_owner and any(names(notes, it, service) for it in related):
+            return "file goes to the container's user"
         if has_more_data and any(path.rsplit("/")[-1] in it for it in warnings):
             return "file that both sides changed stays"
         is_noted = any(it.startswith(("note", "warning")) for it in about)
