@@ -9,9 +9,10 @@ import json
 import sys
 import time
 import xmlrpc.client
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 from scenarios.harness.cluster import (
     REPOSITORY,
@@ -39,15 +40,46 @@ def fetch(url: str, *options: str) -> tuple[int, str]:
     return status, body
 
 
-class Blog:
-    def __init__(self, cluster: Cluster, name: str, port: int):
-        self.cluster, self.name, self.port = cluster, name, port
+class Site:
+    """WordPress on a port of the first host, as its author and its visitors use it."""
+
+    def __init__(self, port: int):
         self.url = f"http://10.77.0.11:{port}"
+        # The text that each URL must show.
+        self.published: dict[str, str] = {}
+
+    def call(self, method: str, argument: dict | str):
+        request = xmlrpc.client.dumps((1, "admin", PASSWORD, argument), method)
+        status, body = fetch(f"{self.url}/xmlrpc.php", "-H", "Content-Type: text/xml", "--data-binary", request)
+        expect(status == 200 and "<params>" in body, f"{method}: status {status}: {body}")
+        return xmlrpc.client.loads(body)[0][0]
+
+    def run_installer(self) -> None:
+        installer = f"{self.url}/wp-admin/install.php"
+        wait_for("the installer", lambda: fetch(installer))
+        form = "weblog_title=Blog&user_name=admin&admin_email=admin@blog.test&blog_public=0"
+        _, page = fetch(f"{installer}?step=2", "-d", f"{form}&admin_password={PASSWORD}&admin_password2={PASSWORD}")
+        expect("Success!" in page, page[-1000:])
+
+    def publish(self, subject: str) -> None:
+        post, upload = f"The post of {subject}", f"The upload of {subject}"
+        number = self.call("wp.newPost", {"post_title": "News", "post_content": post, "post_status": "publish"})
+        file = self.call("wp.uploadFile", {"name": "upload.txt", "type": "text/plain", "bits": upload.encode()})
+        self.published |= {self.call("wp.getPost", number)["link"]: post, file["url"]: upload}
+
+    def check(self) -> None:
+        for url, text in self.published.items():
+            status, body = wait_for(url, partial(fetch, url, "--connect-timeout", "3"))
+            expect(status == 200 and text in body, f"{text} is lost: {url} has the status {status}")
+
+
+class Blog(Site):
+    def __init__(self, cluster: Cluster, name: str, port: int):
+        super().__init__(port)
+        self.cluster, self.name, self.port = cluster, name, port
         self.folder = cluster.folder / name
         self.folder.mkdir()
         self.version = 0
-        # The text that each URL must show.
-        self.published: dict[str, str] = {}
 
     def deploy(self) -> None:
         """Deploys a new version of both services."""
@@ -67,28 +99,10 @@ class Blog:
         (self.folder / "compose.yaml").write_text(json.dumps({"services": services, "volumes": volumes}, indent=1))
         self.cluster.wharf("up", "-d", cwd=self.folder)
 
-    def call(self, method: str, argument: dict | str):
-        request = xmlrpc.client.dumps((1, "admin", PASSWORD, argument), method)
-        status, body = fetch(f"{self.url}/xmlrpc.php", "-H", "Content-Type: text/xml", "--data-binary", request)
-        expect(status == 200 and "<params>" in body, f"{method}: status {status}: {body}")
-        return xmlrpc.client.loads(body)[0][0]
-
     def install(self) -> None:
         self.deploy()
-        installer = f"{self.url}/wp-admin/install.php"
-        wait_for("the installer", lambda: fetch(installer))
-        form = "weblog_title=Blog&user_name=admin&admin_email=admin@blog.test&blog_public=0"
-        _, page = fetch(f"{installer}?step=2", "-d", f"{form}&admin_password={PASSWORD}&admin_password2={PASSWORD}")
-        expect("Success!" in page, page[-1000:])
-        post, upload = f"The post of {self.name}", f"The upload of {self.name}"
-        number = self.call("wp.newPost", {"post_title": "News", "post_content": post, "post_status": "publish"})
-        file = self.call("wp.uploadFile", {"name": "upload.txt", "type": "text/plain", "bits": upload.encode()})
-        self.published = {self.call("wp.getPost", number)["link"]: post, file["url"]: upload}
-
-    def check(self) -> None:
-        for url, text in self.published.items():
-            status, body = wait_for(url, partial(fetch, url, "--connect-timeout", "3"))
-            expect(status == 200 and text in body, f"{text} is lost: {url} has the status {status}")
+        self.run_installer()
+        self.publish(self.name)
 
     def hosts(self) -> set[int]:
         return {int(it["node"][-1]) for it in self.cluster.get("replicas", self.name) if it["state"] == "running"}
@@ -113,16 +127,22 @@ def survivors(blogs: list[Blog], title: str, action: Callable[[Blog], None] = la
     return left
 
 
-def main() -> int:
-    arguments = enter_private_host(argparse.ArgumentParser(description=__doc__))
+def write_images(folder: Path) -> Iterator[Path]:
+    """Yields the archive of each image. The next one overwrites it."""
     layer = REPOSITORY / "target/wordpress/root.tar"
     if not layer.exists():
         sys.exit(f"{layer} is missing; run `tests/prepare wordpress`")
-    cluster = Cluster(arguments.wharf)
     for image, path in SERVICES.values():
         script = (REPOSITORY / f"tests/fixtures/applications/wordpress/{image}.sh").read_text()
         config = {"Cmd": ["sh", "-c", script], "Env": ["PATH=/usr/sbin:/usr/bin"], "Volumes": {path: {}}}
-        cluster.wharf("image", "load", write_image(cluster.folder / "image.tar", f"{image}:1", layer, config))
+        yield write_image(folder / "image.tar", f"{image}:1", layer, config)
+
+
+def main() -> int:
+    arguments = enter_private_host(argparse.ArgumentParser(description=__doc__))
+    cluster = Cluster(arguments.wharf)
+    for archive in write_images(cluster.folder):
+        cluster.wharf("image", "load", archive)
     blogs = [Blog(cluster, name, port) for port, name in enumerate(VARIANTS, 8081)]
     blogs = survivors(blogs, "the installation", Blog.install)
     blogs = survivors(blogs, "an update", Blog.deploy)

@@ -94,10 +94,10 @@ mod full {
     mod needs_oracle {
         use super::*;
 
-        /// These seeds have a folder of a host, a `VOLUME` and a shared named volume.
+        /// These seeds have a folder of a host, a `VOLUME`, a shared named volume, and each action on local folders.
         #[test]
         fn oracle_finds_no_silent_difference_from_docker_compose() {
-            passes("oracle", &["--first", "7059", "--sequences", "4"]);
+            passes("oracle", &["--first", "2251", "--sequences", "4"]);
         }
 
         #[test]
@@ -114,6 +114,16 @@ mod needs_wordpress {
     #[ignore = "it needs the packages of WordPress and MariaDB: tests/run long"]
     fn wordpress_keeps_a_post_and_an_upload() {
         passes("wordpress", &[]);
+    }
+
+    mod needs_oracle {
+        use super::*;
+
+        #[test]
+        #[ignore = "it needs Docker and the packages of WordPress and MariaDB: tests/run long"]
+        fn wordpress_in_local_folders_moves_from_docker_and_restores_the_same_files() {
+            passes("move-folders", &[]);
+        }
     }
 }
 
