@@ -88,11 +88,6 @@ REASONS = {
     "The host name outlasts updates, so that members of a cluster can announce it.": [
         r"variable HOSTNAME: [0-9a-f]{12} => \w+-1",
     ],
-    "`domainname` only adds an alias. `hostname` can have the full name.": [
-        r"hosts HOST.example.test: OWN => \(none\)",
-        r"name in full: HOST.example.test => HOST",
-        r"sysctl kernel/domainname: example.test => \(none\)",
-    ],
     "Signals 32 and 33 belong to the C library, and keep the state with which the daemon was started.": [
         r"status SigIgn: 0000000[01][08]0000000 => 0000000[01][08]0000000",
     ],
