@@ -128,14 +128,6 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
     if members::stops_in_place(draft, old) {
         return MayStop::Now;
     }
-    if old.is_idle()
-        && !holding::keeps(draft, old)
-        && !may_be_needed_again(draft, old)
-        && !has_returned(draft, old)
-        && !is_bound_by_volumes(draft, old)
-    {
-        return MayStop::Now;
-    }
     let is_covered = draft.slot(old.slot).iter().any(|other| other.id != old.id && draft.is_available(other));
     let is_replaceable = match global::order_of(draft, old.slot) {
         UpdateOrder::StartFirst => is_covered,
@@ -145,6 +137,15 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
             is_covered || draft.successor(old.slot).is_some_and(can_follow)
         }
     };
+    if old.is_idle()
+        && (is_replaceable || !is_last_resort(draft, old, available))
+        && !holding::keeps(draft, old)
+        && !may_be_needed_again(draft, old)
+        && !has_returned(draft, old)
+        && !is_bound_by_volumes(draft, old)
+    {
+        return MayStop::Now;
+    }
     let left = available - u32::from(draft.is_available(old));
     match is_replaceable {
         true if old.eviction.is_lost() || draft.limits.has_members => MayStop::Now,
@@ -152,6 +153,15 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
         true => MayStop::BlockedByAvailability,
         false => MayStop::NotYet,
     }
+}
+
+/// Whether an unready replica of a revision that has worked gets the requests, because it is only slow and no other one
+/// is available.
+fn is_last_resort(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> bool {
+    available == 0
+        && draft.is_stable(old.revision)
+        && !old.eviction.is_lost()
+        && old.observed.is_some_and(|seen| draft.service.spec.serves_slowly(seen))
 }
 
 /// Whether a replica has lost its readiness during a start-first rollout whose new replicas have started, but none of which
