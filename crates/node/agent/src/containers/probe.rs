@@ -20,6 +20,9 @@ use crate::{
     host::Host,
 };
 
+/// A command that fails after this time has probably reached a time limit of its own, as `curl --max-time` has.
+const SHORTEST_OWN_LIMIT: Duration = Duration::from_secs(1);
+
 /// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.
 pub(crate) async fn run(
     host: &Host,
@@ -50,9 +53,12 @@ async fn run_once(
             ProbeTarget::Exec { command } => exec::check(host, id, command, &mut output).await,
         }
     };
+    let begun = tokio::time::Instant::now();
     let (error, is_late) = match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
         Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => (error, false),
+        Ok(Err(error)) => {
+            (error, matches!(target, ProbeTarget::Exec { .. }) && begun.elapsed() >= SHORTEST_OWN_LIMIT)
+        }
         Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")), true),
     };
     let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
