@@ -62,6 +62,7 @@ pub(super) async fn deploy_if_wanted(
     let mut args = args::Up {
         services,
         project: project.files.clone(),
+        detach: true,
         no_deps: true,
         wait,
         timeout,
