@@ -84,7 +84,13 @@ fn names() -> Fields<ReplicaTemplate> {
             "The host name in the containers. By default that of the slot, such as `web-3`.",
             HOST_NAME,
             lens!(hostname),
-        ).optional("domainName", "The domain that follows the host name in the output of `hostname -f`.", HOST_NAME, lens!(domain_name))
+        )
+        .optional(
+            "domainName",
+            "The domain that follows the host name in the output of `hostname -f`.",
+            HOST_NAME,
+            lens!(domain_name),
+        )
         .field(
             "dnsServers",
             "The name servers for all names that are not those of services. By default those of the node.",

@@ -103,7 +103,9 @@ fn without_a_node(found: &ServiceView) -> Option<String> {
             return Some(format!("{key}: {text}"));
         }
         let WaitingOn::Placement { reason, .. } = on else { return None };
-if !reason.volumes.is_empty() && reason.cordoned > 0 { return Some(format!("{key}: {text}; a drain with --move-volumes moves all volumes")); }
+        if !reason.volumes.is_empty() && reason.cordoned > 0 {
+            return Some(format!("{key}: {text}; a drain with --move-volumes moves all volumes"));
+        }
         let advice = "; it stays until you add a node; `wharf node drain --deadline` stops it without a replacement, \
                       which can cost a quorum";
         Some(format!("{key}: {text}{}", if reason.excluded.is_empty() { "" } else { advice }))
