@@ -230,6 +230,8 @@ class Verdicts:
         if has_more_data and self.step.kind == "checkout" and is_noted:
             return "data outlives the checkout"
         is_code = self.project.uses_git and mount.tracked
+        if not is_code and any("has taken none of the local changes" in it for it in warnings):
+            return "data folder takes no changes after a conflict"
         if not wanted and not is_code and any(path.rsplit("/")[-1] in it for it in warnings):
             return "deleted file that Git does not track stays"
         return None
