@@ -238,7 +238,11 @@ impl World {
             self.logs.state_at(self.agreement.newest())?.node(self.nodes[NODE_WITH_FOLDERS].info.id)?;
         let content = (!self.cx.has(Bug::HideFolder)).then(|| (holder.info.name.clone(), "files".to_owned()));
         let answered = self.nodes.iter().map(|node| node.info.name.clone()).collect();
-        Some(FolderSurvey { with_content: content.into_iter().collect(), answered })
+        Some(FolderSurvey {
+            with_content: content.into_iter().collect(),
+            answered,
+            ..FolderSurvey::default()
+        })
     }
 
     /// Returns the node with the first volume of the plan's database, according to the committed state.

@@ -18,6 +18,7 @@ mod exclusive;
 mod exposure;
 mod full;
 mod host_access;
+mod host_folders;
 mod host_lifecycle;
 mod host_repairs;
 mod images;

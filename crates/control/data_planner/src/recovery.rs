@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    BackupRecord, BackupSubject, Digest, FeatureLevel, IdSource, ImageRef, NodeId, PendingRestore,
-    RestoreCause, StoredBackup, Timestamp, Version, Volume, VolumeKey,
+    BackupRecord, BackupSubject, CopyId, CopyKind, Digest, FeatureLevel, IdSource, ImageRef, NodeId,
+    PendingRestore, RestoreCause, StoredBackup, Timestamp, Version, Volume, VolumeCopy, VolumeKey,
 };
 use store::{PushedImageLookup, ReportedCopies, State};
 
@@ -132,7 +132,7 @@ impl<'a> Recovery<'a> {
                 .filter(|last| last.backup == backup.id && last.source == *source && last.node == node)
                 .map(|last| last.id);
             let restore = PendingRestore {
-                id: id.unwrap_or_else(|| ids.next_u64()),
+                id: id.unwrap_or_else(|| new_id(state, subject, cause, ids.next_u64())),
                 backup: backup.id.clone(),
                 source: source.clone(),
                 node,
@@ -207,9 +207,10 @@ impl<'a> Recovery<'a> {
         self.0.values().filter_map(sentence).collect()
     }
 
-    /// Returns sentences about data that will not match other data, or the programs in `state`.
-    pub fn warnings(&self, state: &State) -> BTreeSet<String> {
-        let mut warnings = BTreeSet::from_iter(self.overlapping(state).map(|key| {
+    /// Returns sentences about data that will not match other data, or the programs in `state`. `enters_folder` tells
+    /// whether the files of a volume return to its exclusive folder.
+    pub fn warnings(&self, state: &State, enters_folder: impl Fn(&VolumeKey) -> bool) -> BTreeSet<String> {
+        let mut warnings = BTreeSet::from_iter(self.overlapping(state).filter(|key| !enters_folder(key)).map(|key| {
 format!("{key} overlaps with another mounted folder, whose files it will no longer share; mount one volume for both")
 }));
         let unsaved = self
@@ -222,7 +223,11 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
 }));
         for (key, backup) in self.0.iter().filter_map(|(subject, (_, backup))| subject.volume().zip(*backup))
         {
-            if state.volumes().get(key).is_some_and(|it| it.is_host_folder()) {
+            if enters_folder(key) {
+                warnings.insert(format!(
+                    "{key} goes into its folder; the present files stay for a day, for `wharf volume adopt`"
+                ));
+            } else if state.volumes().get(key).is_some_and(|it| it.is_host_folder()) {
                 warnings.insert(format!(
                     "{key} becomes a volume: its services no longer use the folder of the host"
                 ));
@@ -251,6 +256,19 @@ format!("if a node still has the earlier copy of {0}, its service waits for your
             }));
         }
         warnings
+    }
+}
+
+/// Returns the id of a new restore. For an exclusive folder, its copy on the present node is of that kind too.
+fn new_id(state: &State, subject: &BackupSubject, cause: RestoreCause, random: u64) -> u64 {
+    match subject.volume().and_then(|key| state.volumes().get(key)) {
+        Some(volume) if volume.exclusive_folder().is_some() && cause == RestoreCause::Request => {
+            PendingRestore::id_for(VolumeCopy {
+                id: CopyId::new(CopyKind::HostFolder, random),
+                ..volume.current
+            })
+        }
+        Some(_) | None => random,
     }
 }
 

@@ -78,6 +78,7 @@ impl<C: Codec> Manager<C> {
             stays_stopped,
             client_level: _,
             built: _,
+            folder_node: _,
         } = declaration;
         let state = self.proposed_state();
         let existing = state.service(&service);

@@ -19,8 +19,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use image_name::Reference;
 use model::{
-    AccessRole, Name, NeededGrant, PulledImage, PushedName, ReplicaTemplate, RevisionNumber, RoleBinding,
-    RolloutPhase, Route, Scope, Service, ServiceKey, ValueSetKey, ValueSetKind, VolumeKey,
+    AccessRole, FolderUse, Grant, Name, NeededGrant, PulledImage, PushedName, ReplicaTemplate,
+    RevisionNumber, RoleBinding, RolloutPhase, Route, Scope, Service, ServiceKey, ValueSetKey, ValueSetKind,
+    VolumeKey,
 };
 use store::{PushedImageLookup, State};
 
@@ -72,6 +73,22 @@ impl<'a> GrantCheck<'a> {
         let was_folder = model::volume_names::is_host_path(&key.name);
         if !is_pinned && self.state.volumes().get(key).map_or(was_folder, |it| it.is_host_folder()) {
             return Err(GrantError::HostFolder(key.clone()));
+        }
+        self.volume(key)
+    }
+
+    /// Also refuses to replace the files of an exclusive folder without a grant to write there.
+    pub fn replacement_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
+        if let Some(path) = self.state.volumes().get(key).and_then(|volume| volume.exclusive_path.clone()) {
+            let needed = Grant::HostPath(FolderUse { path: path.clone(), read_only: false, create: false });
+            if !self
+                .state
+                .settings_of(&key.namespace)
+                .and_then(|it| it.allowance.grants.as_ref())
+                .is_some_and(|it| it.covers(&needed))
+            {
+                return Err(GrantError::Replacement(path));
+            }
         }
         self.volume(key)
     }

@@ -32,6 +32,8 @@ pub(crate) struct Change {
     /// The objects that an apply names. The others only get new values.
     pub(crate) declared: Vec<ObjectKey>,
     pub(crate) surveys: BTreeMap<String, FolderSurvey>,
+    /// See [`model::ServiceDeclaration::folder_node`].
+    pub(crate) folder_nodes: BTreeMap<ServiceKey, Name>,
     /// A namespace whose use can grow, besides those of the objects.
     pub(crate) grows: Option<Name>,
     /// The moves of tags, which precede `commands`.
@@ -114,10 +116,8 @@ impl<C: Codec> Manager<C> {
         self.check_request(&request)?;
         let mut change = self.change(now, request)?;
         let of_declared = change.objects.iter().filter(|(key, _)| change.declared.contains(key));
-        let located = self.locate_data(
-            of_declared.filter_map(|(_, index)| change.commands.get((*index)?)),
-            &change.surveys,
-        );
+        let located =
+            self.locate_data(of_declared.filter_map(|(_, index)| change.commands.get((*index)?)), &change);
         let mut commands = self.restrictions_before(&change.commands);
         commands.extend(located.iter().flat_map(|located| located.commands(now)));
         commands.extend(routes::keep_own_certificates(
@@ -172,9 +172,20 @@ impl<C: Codec> Manager<C> {
                 let declared = declarations.iter().map(Declaration::key).collect();
                 let services = declarations.iter().filter_map(Declaration::as_service);
                 let tags = self.tag_built(services.clone())?;
+                let folder_nodes = services
+                    .clone()
+                    .filter_map(|it| Some((it.key.clone(), it.folder_node.clone()?)))
+                    .collect();
                 let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
                 let objects = self.apply_changes(at, declarations)?;
-                Change { declared, surveys, tags, is_dry_run: dry_run, ..Change::of_objects(objects) }
+                Change {
+                    declared,
+                    surveys,
+                    folder_nodes,
+                    tags,
+                    is_dry_run: dry_run,
+                    ..Change::of_objects(objects)
+                }
             }
             Request::Release { declarations, options, newest_known } => {
                 let change = self.change(at, Request::Apply { declarations, dry_run: false })?;
@@ -426,7 +437,9 @@ fn applied_service(
         .chain(applies::network_warnings(&command.after, &service))
         .chain(applies::backup_warnings(&command.after, &service))
         .collect();
+    let notes = located.notes.iter().filter(|(key, _)| *key == service).map(|(_, text)| text.clone());
     Applied::Service(AppliedService {
+        notes: notes.collect(),
         service,
         outcome,
         generation,

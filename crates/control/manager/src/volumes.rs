@@ -2,9 +2,10 @@
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 //! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
-//! `members` replaces the volumes of lost nodes.
+//! `members` replaces the volumes of lost nodes, and `exclusive_folders` keeps a second writer away from a folder.
 
 mod conflicts;
+mod exclusive_folders;
 mod locating;
 mod members;
 mod on_write;
@@ -17,6 +18,7 @@ use store::{Command, ReportedCopies, VolumeChange};
 pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
 pub(crate) use data_planner::{holds_attempts, volume_orders};
+pub(crate) use exclusive_folders::check_filling;
 pub(crate) use locating::{Located, add_image_volumes};
 pub(crate) use members::{awaits_founder, check_remaining};
 pub(crate) use requests::plan_transfer;

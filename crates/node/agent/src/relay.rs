@@ -137,7 +137,7 @@ async fn answer_request(
         Some(Request::ListListeners(request)) => listeners::list(host, request, stream).await,
         Some(Request::ResolveImage(request)) => images::resolve(host, request, stream, events).await,
         Some(Request::ListImageVolumes(request)) => images::list_volumes(host, request, stream).await,
-        Some(Request::SurveyFolders(request)) => volumes::survey(request, stream).await,
+        Some(Request::SurveyFolders(request)) => volumes::survey(host, request, stream).await,
         Some(Request::TryLogin(request)) => images::try_login(host, request).await,
         Some(Request::FindPart(request)) => pushes::find(host, request, stream).await,
         Some(Request::PushPart(request)) => pushes::push(host, request, stream).await,

@@ -87,7 +87,38 @@ pub(crate) fn spawn(
     events: EventSender,
 ) {
     tokio::spawn(provisional::watch(host.clone()));
+    tokio::spawn(fill_folders(host.clone()));
     tokio::spawn(work(host, Peers { node, tls, configs }, events));
+}
+
+/// Puts restored files into their host folders as soon as their copies are the current ones.
+async fn fill_folders(host: Host) {
+    let mut orders = host.volume_orders.subscribe();
+    loop {
+        let mut current = orders.borrow_and_update().current.clone();
+        current.retain(|_, copy| copy.id.is_host_folder());
+        let mut retry_after = Duration::MAX;
+        for (key, copy) in current {
+            match host
+                .blocking(move |host| host.fill_host_folder(&key, copy.id))
+                .await
+                .map_err(volumes::Error::source)
+                .flatten()
+            {
+                Ok(()) => {}
+                Err(volumes::Error::InUse { .. } | volumes::Error::Busy { .. }) => {
+                    retry_after = REPORT_INTERVAL
+                }
+                Err(error) => {
+                    tracing::warn!(copy = %copy.id, error = chain(&error), "cannot restore into a folder yet");
+                    retry_after = retry_after.min(IDLE_INTERVAL);
+                }
+            }
+        }
+        if let Ok(Err(_)) = timeout(retry_after, orders.changed()).await {
+            return;
+        }
+    }
 }
 
 async fn work(host: Host, peers: Peers, events: EventSender) {

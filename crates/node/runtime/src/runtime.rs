@@ -200,6 +200,12 @@ impl Runtime {
         Ok(ours)
     }
 
+    /// Whether a process is in the cgroup of a container of this runtime.
+    pub fn contains(&self, process: u32) -> io::Result<bool> {
+        let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup"))?;
+        Ok(groups.contains(&format!("/{}/", self.inner.context.cgroup_parent)))
+    }
+
     /// Moves a helper process that outlives the caller into the cgroup of the keepers. It has to end before
     /// [`Runtime::teardown`].
     pub fn detach_helper(&self, process: Pid) -> io::Result<()> {

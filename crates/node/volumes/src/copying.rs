@@ -65,6 +65,7 @@ use crate::target::Target;
 use crate::tree::version_of;
 use hashes::Hashes;
 use known::Known;
+pub(crate) use rehearsal::used_bytes;
 pub use transfer::{THREADS, in_parallel};
 
 /// The copy of one volume, in progress.
@@ -129,15 +130,18 @@ impl Copying {
     /// Opens an existing directory as the target. Content that is already there is reused, and removed if the source
     /// does not have it. Nothing else may use the directory until the final pass has succeeded.
     pub fn new(target: &Path) -> Result<Copying, Error> {
-        let target = Target::open(target)?;
-        Ok(Copying {
+        Target::open(target).map(Copying::to)
+    }
+
+    pub(crate) fn to(target: Target) -> Copying {
+        Copying {
             target,
             known: Known::default(),
             hashes: HashMap::new(),
             progress: Arc::default(),
             is_durable: true,
             tries_reflinks: false,
-        })
+        }
     }
 
     /// Like [`Copying::new`], for a copy that need not survive a crash. Its passes do not wait for the disk.

@@ -59,6 +59,8 @@ pub enum Error {
     HostFolder { path: PathBuf },
     #[error("a container still runs with {}; stop it with `wharf scale SERVICE 0 --wait` first", path.display())]
     InUse { path: PathBuf },
+    #[error("the restored files are not in {} yet", path.display())]
+    Unfilled { path: PathBuf },
     #[error("{} is being deleted", path.display())]
     Removing { path: PathBuf },
     #[error("a container still runs with {}, so its files can still change", path.display())]

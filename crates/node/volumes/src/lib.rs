@@ -16,6 +16,8 @@
 
 mod store;
 
+mod folder_copy;
+
 mod capture;
 mod copying;
 mod local;
@@ -35,6 +37,7 @@ pub use archive::{restore_archive, write_archive};
 pub use capture::{Destination, MAX_FREEZE, Passes, capture};
 pub use copying::{Copying, PassReport, Progress, THREADS, in_parallel};
 pub use error::Error;
+pub use folder_copy::FolderCopy;
 pub use local::{LocalVolume, SETTLING_TIME};
 pub use ownership::Ownership;
 pub use source::{Activity, Content, Piece, Source, Wanted, Watched, Writers};

@@ -33,8 +33,11 @@ struct Found {
 
 impl Target {
     pub(crate) fn open(path: &Path) -> Result<Target, Error> {
-        let tree = Tree::open(path)?;
-        Ok(Target { space: Space::of(tree.root(), path)?, tree })
+        Target::of(Tree::open(path)?)
+    }
+
+    pub(crate) fn of(tree: Tree) -> Result<Target, Error> {
+        Ok(Target { space: Space::of(tree.root(), &tree.shown(b""))?, tree })
     }
 
     pub(crate) fn space(&self) -> &Space {

@@ -46,9 +46,10 @@ impl Default for BackupPolicy {
 impl BackupPolicy {
     pub const DAILY: &str = "0 3 * * *";
 
-    /// Returns whether the files of a mount are backed up. A folder of the host that is only read is not the service's data.
+    /// Returns whether the files of a mount are backed up. A folder of the host that is only read is not the service's data,
+    /// unless it is exclusive.
     pub fn includes(&self, mount: &Mount) -> bool {
-        let is_only_read = matches!(mount, Mount::HostPath { read_only: true, .. });
+        let is_only_read = matches!(mount, Mount::HostPath { read_only: true, exclusive: false, .. });
         self.enabled && !is_only_read && !self.exclude.iter().any(|text| mount.is_volume_called(text))
     }
 }
@@ -351,6 +352,11 @@ impl PendingRestore {
     pub fn is_past(&self, now: Timestamp) -> bool {
         let is_old = |failure: &BackupFailure| now.since(failure.at) >= crate::Volume::KEPT_FOR;
         !self.is_active() && self.failure.as_ref().is_some_and(is_old)
+    }
+
+    /// Returns the id of a restore that writes this copy on its node.
+    pub fn id_for(copy: crate::VolumeCopy) -> u64 {
+        copy.id.0 ^ copy.node.0
     }
 
     /// Returns the copy that a node writes. Each attempt on that node continues the last one.

@@ -146,6 +146,7 @@ impl ContainerSpec {
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),
             (self.has_nfs(), FeatureLevel::NFS),
             (self.keeps_files(), FeatureLevel::KEPT_FILES),
+            (mounts.iter().any(Mount::is_exclusive_folder), FeatureLevel::EXCLUSIVE_FOLDERS),
             (restart.is_some(), FeatureLevel::SCRIPTS),
             (has_volume_owner, FeatureLevel::VOLUME_OWNERS),
             (!post_start.is_empty() || !pre_stop.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),

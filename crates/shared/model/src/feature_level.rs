@@ -164,6 +164,8 @@ impl FeatureLevel {
     /// Drains that move all volumes. Only servers need this level.
     pub const MOVING_DRAINS: FeatureLevel = FeatureLevel(24);
     pub const DOMAIN_NAMES: FeatureLevel = FeatureLevel(24);
+    /// `exclusive` of host paths.
+    pub const EXCLUSIVE_FOLDERS: FeatureLevel = FeatureLevel(24);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -26,6 +26,8 @@ pub enum Mount {
         /// Set if the path is data on one node: the shared volume that stands for it,
         /// [`crate::volume_names::of_host_path`].
         pin: Option<Name>,
+        /// Whether a pinned path belongs to the namespace: nothing else may write to it, and restores go into it.
+        exclusive: bool,
     },
     /// A directory that outlives the replica. Each slot of a service has its own data, unless the volume is shared.
     Volume {

@@ -173,6 +173,8 @@ pub struct ServiceDeclaration {
     pub replaces: Option<RevisionNumber>,
     /// Whether a new revision stops the service, and a stopped service stays so.
     pub stays_stopped: bool,
+    /// The node for its pinned host paths that have none yet. Exclusive ones require it, and empty ones prefer it.
+    pub folder_node: Option<Name>,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
     pub client_level: FeatureLevel,
 }
@@ -198,6 +200,7 @@ impl ServiceDeclaration {
             commit: None,
             replaces: None,
             stays_stopped: false,
+            folder_node: None,
         }
     }
 

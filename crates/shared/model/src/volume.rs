@@ -65,6 +65,8 @@ pub struct Volume {
     pub size: Option<Bytes>,
     /// The annotation [`Volume::ORIGIN`] of the last service that had one and used the volume.
     pub origin: Option<String>,
+    /// The path, if the last replica has mounted the volume as an exclusive folder. It outlasts the service.
+    pub exclusive_path: Option<String>,
     pub created_at: Timestamp,
     pub data_times: DataTimes,
     /// That of the current copy, if a service with `replication` has used it last.

@@ -121,8 +121,9 @@ table::oneofs! {
             access: named("", map(same, message)),
         } => Values(v1::MountedValues),
         @encode {
-            Mount::HostPath { source, target, read_only, create, pin } => mount::Kind::HostPath(v1::HostPath {
+            Mount::HostPath { source, target, read_only, create, pin, exclusive } => mount::Kind::HostPath(v1::HostPath {
                 pin: pin.is_some(),
+                exclusive: *exclusive,
                 create: *create,
                 source: source.clone(),
                 target: target.clone(),
@@ -134,9 +135,9 @@ table::oneofs! {
             }
         }
         @decode {
-            mount::Kind::HostPath(v1::HostPath { source, target, read_only, create, pin }) => {
+            mount::Kind::HostPath(v1::HostPath { source, target, read_only, create, pin, exclusive }) => {
                 let pin = pin.then(|| volume_names::of_host_path(&source));
-                Mount::HostPath { source, target, read_only, create, pin }
+                Mount::HostPath { source, target, read_only, create, pin, exclusive }
             }
             mount::Kind::Nfs(v1::NfsExport { server, path, target, read_only, create }) => {
                 Mount::Nfs { export: NfsExport { server, path, read_only, create }, target }

@@ -54,6 +54,7 @@ table::conversions! {
         generation: newtype(VolumeGeneration),
         kept: list,
         origin: same,
+        exclusive_path: same,
         data_times: unless_default,
         membership: optional,
         size as size_bytes: optional_newtype(model::Bytes),

@@ -108,6 +108,15 @@ impl State {
         all.filter(|key| self.volumes.get(key).is_none_or(|volume| volume.is_host_folder()))
     }
 
+    /// Whether services mount a host folder, and also another one on its node that has some of the same files.
+    pub fn has_overlapping_folder(&self, volume: &VolumeKey) -> bool {
+        let templates = self.mounting_services(volume).filter_map(|service| self.target_template(service));
+        let own = templates.flat_map(|it| it.host_folders()).filter(|it| *it.volume == volume.name);
+        let node = |key: &VolumeKey| self.volumes.get(key).map(|it| it.current.node);
+        let mut others = own.flat_map(|folder| self.overlapping_folders(folder));
+        others.any(|other| other != *volume && node(&other) == node(volume))
+    }
+
     /// Whether the own volumes of a slot belong to the group of a service. Those of removed slots stay where they are.
     fn uses_slot(&self, service: &Service, slot: Slot) -> bool {
         let slots = service.spec.mode.as_job().map_or(service.wanted(), |job| job.completions);

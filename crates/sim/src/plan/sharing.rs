@@ -72,8 +72,14 @@ impl Plan {
     fn pin_path(&mut self, volume: &Name) {
         let path = format!("/srv/{volume}");
         let pin = Some(volume_names::of_host_path(&path));
-        let pinned =
-            Mount::HostPath { source: path.clone(), target: path, read_only: false, create: false, pin };
+        let pinned = Mount::HostPath {
+            source: path.clone(),
+            target: path,
+            read_only: false,
+            create: false,
+            pin,
+            exclusive: false,
+        };
         for number in 1..=3 {
             let mounts =
                 drafts_of(key(number), &mut self.requests).flat_map(|one| &mut one.spec.template.main.mounts);

@@ -30,6 +30,7 @@ mod lookup;
 mod manifests;
 mod output;
 mod signals;
+mod this_node;
 mod verbs;
 mod wait;
 

@@ -51,7 +51,7 @@ use model::Name;
 pub use keys::keys_manual;
 pub use lifecycle::RESTARTS_WITH;
 pub use names::{namespace_name, service_name};
-pub use storage::{Relatives, is_folder_volume};
+pub use storage::{Folders, OwnFolder, Relatives, is_folder_volume};
 pub use traefik::{HASHES_SUFFIX, USERS_SUFFIX};
 pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, Translation};
 
@@ -73,6 +73,7 @@ struct Context<'a> {
     files: &'a dyn Files,
     /// Whether the files are for Swarm, which has other defaults than Compose.
     is_stack: bool,
+    folders: Option<Folders>,
     workloads: Workloads<'a>,
     networks: Networks<'a>,
     traefik_files: traefik::files::Configuration<'a>,
@@ -105,6 +106,7 @@ pub fn translate(
         namespace,
         files,
         is_stack: is_stack(project, root),
+        folders: Folders::of(root),
         workloads,
         networks,
         traefik_files: traefik::files::Configuration::read(
@@ -143,6 +145,9 @@ pub fn translate(
         objects: sets.into_declarations().chain(workloads).collect(),
         builds: images.builds,
         closed_hosts: traefik.closed_hosts().into_iter().collect(),
+        folders: context.folders,
+        own_folders: storage.own_folders(&project.directory).collect(),
+        home: None,
         data_folders,
         named_volumes,
         sources: storage.sources(&context),

@@ -4,6 +4,7 @@
 
 pub mod builds;
 pub mod commits;
+pub mod home;
 pub mod order;
 pub mod owners;
 pub mod removal;

@@ -49,6 +49,7 @@ fn volume(volume: &str, created_at: u64) -> v1::VolumeStatus {
         size: None,
         created_at: model::Timestamp(created_at),
         origin: None,
+        exclusive_path: None,
         data_times: Default::default(),
         membership: None,
     };

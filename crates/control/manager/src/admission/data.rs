@@ -108,6 +108,7 @@ fn check_order(
             }
         }
     }
+    crate::volumes::check_filling(copies.state, key)?;
     if restore.cause == RestoreCause::InPlace { check_in_place(copies, key) } else { Ok(()) }
 }
 
@@ -122,7 +123,8 @@ fn check_in_place(
     let mut there = state.replicas_on(current.node);
     if current.id.is_host_folder() {
         refuse(
-            "it is a folder of its host, which wharf never deletes; `wharf backup cp` overwrites its files",
+            "it is a folder of its host, which wharf never deletes; omit --in-place, or let `wharf backup cp` \
+             overwrite its files",
         )
     } else if observed.node(current.node).is_none_or(|report| report.level < FeatureLevel::RECOVERY) {
         refuse("its node is lost, or has an older agent; omit --in-place")
@@ -219,6 +221,7 @@ pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) 
     }
     check_no_run(copies, key)?;
     check_members_stopped(state, key)?;
+    crate::volumes::check_filling(state, key)?;
     let group = state.volume_group([key]);
     let is_elsewhere = state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id);
     if is_elsewhere && !state.member_gives_way(key, node.info.id) {

@@ -203,6 +203,32 @@ pub enum VolumeError {
     )]
     FolderOverlaps(VolumeKey),
     #[error(
+        "services also mount a path above or below {0}, and would run while its files are replaced: run `wharf down` \
+         first, and deploy afterwards"
+    )]
+    FolderNested(String),
+    #[error(
+        "{path} on node {node} belongs to namespace {}: deploy from a copy of the project in another folder. To pass \
+         the folder on, delete the services there and run `wharf volume rm {owner}`, which keeps its files. To share \
+         it, mount it as `hostPath` in Compose, or without `exclusive`", .owner.namespace
+    )]
+    FolderOwned { path: String, node: Name, owner: VolumeKey },
+    #[error(
+        "a container of Docker or another engine can write to {path} on node {node} ({process}): run `docker compose down` \
+         first. To share the folder, mount it as `hostPath` in Compose, or without `exclusive`"
+    )]
+    FolderInUse { path: String, node: Name, process: String },
+    #[error(
+        "service {service} needs {path} on node {node}, which its placement excludes: change the placement, or mount \
+         the path as `volume` or `config`"
+    )]
+    FolderExcluded { path: String, service: ServiceKey, node: Name },
+    #[error(
+        "the users of {path} on node {node} also need volume {volume}, which is on another node: run \
+         `wharf volume move {volume} {node} --wait` first"
+    )]
+    VolumeApart { path: String, node: Name, volume: VolumeKey },
+    #[error(
         "service {service} writes to {path}, which has content on the nodes {nodes}: rename it on those without the \
          right data. If all nodes have the same files there, write `pin: false` in a manifest, or \
          `x-wharf: {{ as: {{ TARGET: sharedPath }} }}` in a Compose file"

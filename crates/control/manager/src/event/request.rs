@@ -230,6 +230,8 @@ pub struct AppliedService {
     pub value_warnings: Vec<ValueWarning>,
     /// Sentences about its data and its networks.
     pub warnings: Vec<String>,
+    /// Sentences about the nodes of its new pinned host paths.
+    pub notes: Vec<String>,
     /// The replicas that will find no node. Only dry runs compute them.
     pub unfit: Vec<Unfit>,
 }

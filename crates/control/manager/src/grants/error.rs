@@ -30,6 +30,10 @@ pub enum GrantError {
         "{0} is a folder of a host, which the role ci may read only while a service within the grants mounts it"
     )]
     HostFolder(model::VolumeKey),
+    #[error(
+        "the role ci may replace the files in {0} only with a grant to write there; ask an admin for `grants.hostPaths`"
+    )]
+    Replacement(String),
 }
 
 /// A service that needs more than the grants of its namespace.

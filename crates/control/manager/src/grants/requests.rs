@@ -100,10 +100,11 @@ impl<C: Codec> Manager<C> {
             VolumeRequest::Move { volume, .. } | VolumeRequest::Snapshot { volume } => {
                 check.content_of(volume)
             }
-            VolumeRequest::Restore { volume, .. }
-            | VolumeRequest::Cancel { volume }
+            VolumeRequest::Restore { volume, .. } | VolumeRequest::Adopt { volume, .. } => {
+                check.replacement_of(volume)
+            }
+            VolumeRequest::Cancel { volume }
             | VolumeRequest::Empty { volume }
-            | VolumeRequest::Adopt { volume, .. }
             | VolumeRequest::RemoveCopy { volume, .. }
             | VolumeRequest::Retire { volume }
             | VolumeRequest::Remove { volume } => check.volume(volume),
@@ -118,6 +119,10 @@ impl<C: Codec> Manager<C> {
         else {
             return Ok(());
         };
+        restores
+            .keys()
+            .filter_map(model::BackupSubject::volume)
+            .try_for_each(|volume| check.replacement_of(volume))?;
         let subjects = restores.iter().flat_map(|(target, restore)| [target, &restore.source]);
         subjects.filter_map(model::BackupSubject::volume).try_for_each(|volume| check.content_of(volume))
     }

@@ -4,7 +4,10 @@
 //! Only nodes know images and folders. An apply without their answers is refused with [`RequestError::NeedsFacts`], and
 //! the server repeats it. Start at [`locate`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     CopyId, CopyKind, Desired, FeatureLevel, FolderSurvey, HostFolder, IdSource, ImageRef, ImageVolumes,
@@ -13,8 +16,11 @@ use model::{
 };
 use store::{Apply, Command, ReportedCopies, State, VolumeChange};
 
-use super::explain_conflict;
-use crate::{Codec, Manager, RequestError, VolumeError};
+use super::{
+    exclusive_folders::{check_claim, is_claimed},
+    explain_conflict,
+};
+use crate::{Codec, Manager, RequestError, VolumeError, requests::Change};
 
 /// Adds a mount for each `VOLUME` of the images, if the spec keeps them. Returns the images whose paths are unknown.
 pub(crate) fn add_image_volumes(
@@ -53,6 +59,7 @@ pub(crate) struct Located {
     /// The volumes to create.
     copies: BTreeMap<VolumeKey, VolumeCopy>,
     pub(crate) warnings: Vec<(ServiceKey, String)>,
+    pub(crate) notes: Vec<(ServiceKey, String)>,
 }
 
 impl Located {
@@ -66,26 +73,38 @@ impl Located {
 }
 
 impl<C: Codec> Manager<C> {
-    /// `surveys` are the answers of nodes by path.
+    /// `commands` are those of the change for its declared objects.
     pub(crate) fn locate_data<'a>(
         &mut self,
         commands: impl Iterator<Item = &'a Command>,
-        surveys: &BTreeMap<String, FolderSurvey>,
+        change: &Change,
     ) -> Result<Located, RequestError> {
         let applies: Vec<&Apply> = commands
             .filter_map(|it| if let Command::Apply(apply) = it { Some(apply) } else { None })
             .collect();
         let mut ids = self.ids.clone();
-        let located = locate(self.proposed_copies(), &applies, surveys, &mut ids);
+        let after = LazyCell::new(|| Some(self.prepare(change.commands.clone()).ok()?.pop()?.after));
+        let place = |volume: &VolumeKey, wanted: NodeId| {
+            let after = after.as_ref()?;
+            let group = after.volume_group([volume]);
+            let present = group.volumes.iter().find_map(|key| Some(after.volumes().next_copy(key)?.node));
+            present.or_else(|| {
+                scheduler::place_elsewhere(after, &self.observed, &group, |node| node == wanted).ok()
+            })
+        };
+        let located = locate(self.proposed_copies(), &applies, change, place, &mut ids);
+        drop(after);
         self.ids = ids;
         located
     }
 }
 
+/// `place` returns the node for an empty folder: that of the other data of its users, or the given one if they fit there.
 fn locate(
     copies: ReportedCopies<'_>,
     applies: &[&Apply],
-    surveys: &BTreeMap<String, FolderSurvey>,
+    Change { surveys, folder_nodes, .. }: &Change,
+    place: impl Fn(&VolumeKey, NodeId) -> Option<NodeId>,
     ids: &mut IdSource,
 ) -> Result<Located, RequestError> {
     let (state, mut located) = (copies.state, Located::default());
@@ -98,7 +117,15 @@ fn locate(
             let volume = VolumeKey::of_slot(&apply.service, Slot::FIRST, mount.volume);
             let folder = folders.entry((mount.path, volume)).or_insert(Folder { mount, users: Vec::new() });
             folder.mount.read_only &= mount.read_only;
+            folder.mount.exclusive |= mount.exclusive;
             folder.users.push(apply);
+        }
+    }
+    for ((_, volume), folder) in &folders {
+        let present =
+            state.volumes().get(volume).filter(|it| it.is_host_folder() && !is_claimed(state, volume));
+        if let Some(node) = present.and_then(|it| state.node(it.current.node)) {
+            check_claim(state, (volume, folder.mount), node, None)?;
         }
     }
     folders.retain(|(_, volume), _| is_new(copies, volume));
@@ -110,7 +137,7 @@ fn locate(
     let mut folders = Vec::from_iter(folders);
     folders.sort_by_cached_key(|((path, _), folder)| {
         let count = folder.candidates(state, &surveys[*path]).len();
-        (count == 0, folder.mount.read_only, count)
+        (!folder.mount.exclusive, count == 0, folder.mount.read_only, count)
     });
     let mut chosen: Vec<(Folder<'_>, NodeId)> = Vec::new();
     for ((path, volume), folder) in folders {
@@ -122,10 +149,18 @@ fn locate(
             .filter(is_tied)
             .filter_map(|key| Some(state.volumes().get(&key)?.current.node));
         let new = chosen.iter().filter(|(other, _)| other.belongs_with(&folder)).map(|(_, node)| *node);
-        let node = folder.choose(state, survey, &known.chain(new).collect())?;
-        let warning = folder.unseen_content(state, survey, node);
-        located.warnings.extend(warning.map(|text| (folder.users[0].service.clone(), text)));
-        if let Some(node) = node.map(|node| node.info.id) {
+        let user = &folder.users[0].service;
+        let wanted = state.nodes().find(|node| Some(&node.info.name) == folder_nodes.get(user));
+        let node = match wanted {
+            Some(wanted) if folder.mount.exclusive => Some(folder.require(copies, survey, wanted)?),
+            Some(_) | None => folder.choose(state, survey, &known.chain(new).collect())?,
+        };
+        let node = node.or_else(|| state.node(place(&volume, wanted?.info.id)?).map(|node| &**node));
+        located.warnings.extend(folder.unseen_content(state, survey, node).map(|text| (user.clone(), text)));
+        located.notes.push((user.clone(), note(path, survey, node)));
+        if let Some(node) = node {
+            check_claim(state, (&volume, folder.mount), node, Some(survey))?;
+            let node = node.info.id;
             chosen.push((folder, node));
             located
                 .copies
@@ -133,6 +168,14 @@ fn locate(
         }
     }
     Ok(located)
+}
+
+fn note(path: &str, survey: &FolderSurvey, node: Option<&Node>) -> String {
+    match node.map(|node| &node.info.name) {
+        Some(node) if survey.with_content.contains_key(node) => format!("uses {path} of node {node}"),
+        Some(node) => format!("uses {path} of node {node}, where it is missing or empty"),
+        None => format!("uses {path} of the node that gets its first replica, which `wharf volume ls` shows"),
+    }
 }
 
 fn is_new(copies: ReportedCopies<'_>, volume: &VolumeKey) -> bool {
@@ -179,6 +222,32 @@ struct Folder<'a> {
 }
 
 impl Folder<'_> {
+    /// Returns the node that the user has chosen, if the services can run there.
+    fn require<'s>(
+        &self,
+        ReportedCopies { state, observed }: ReportedCopies<'_>,
+        survey: &FolderSurvey,
+        wanted: &'s Node,
+    ) -> Result<&'s Node, VolumeError> {
+        let (path, service) = (self.mount.path.to_owned(), self.users[0].service.clone());
+        let node = wanted.info.name.clone();
+        if self.allowed_nodes(state).iter().all(|allowed| allowed.info.id != wanted.info.id) {
+            return Err(VolumeError::FolderExcluded { path, service, node });
+        }
+        let level = observed.node(wanted.info.id).map(|report| report.level);
+        if !survey.answered.contains(&node) || level < Some(FeatureLevel::EXCLUSIVE_FOLDERS) {
+            return Err(VolumeError::FolderUnchecked { path, service, node });
+        }
+        let mut others =
+            self.users.iter().flat_map(|it| it.spec.template.volume_uses(&it.service, Slot::FIRST));
+        match others
+            .find(|it| state.volumes().next_copy(&it.key).is_some_and(|copy| copy.node != wanted.info.id))
+        {
+            Some(other) => Err(VolumeError::VolumeApart { path, node, volume: other.key }),
+            None => Ok(wanted),
+        }
+    }
+
     /// Returns the node with the data, or `None` if the scheduler may choose. `neighbours` have related folders.
     fn choose<'s>(
         &self,

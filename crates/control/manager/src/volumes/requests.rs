@@ -97,6 +97,9 @@ impl<C: Codec> Manager<C> {
         if held.is_partial || state.volumes().is_incoming(id) {
             return Err(VolumeError::Partial { volume, copy: id });
         }
+        if id.is_host_folder() {
+            super::check_filling(state, &volume)?;
+        }
         // A replica that runs stops for the adoption, so its successor has to be able to start.
         let group = state.volume_group([&volume]);
         let runs = |user: &GroupUser<'_>| {
@@ -295,11 +298,7 @@ fn movable<'g>(
 
 /// Returns only this volume, unless it is a host folder whose files are also those of another one.
 fn alone<'k>(state: &State, volume: &'k VolumeKey) -> Result<Vec<&'k VolumeKey>, VolumeError> {
-    let templates = state.mounting_services(volume).filter_map(|service| state.target_template(service));
-    let own = templates.flat_map(|it| it.host_folders()).filter(|it| *it.volume == volume.name);
-    let node = |key: &VolumeKey| state.volumes().get(key).map(|it| it.current.node);
-    let mut others = own.flat_map(|folder| state.overlapping_folders(folder)).filter(|other| other != volume);
-    match others.any(|other| node(&other) == node(volume)) {
+    match state.has_overlapping_folder(volume) {
         true => Err(VolumeError::FolderOverlaps(volume.clone())),
         false => Ok(vec![volume]),
     }

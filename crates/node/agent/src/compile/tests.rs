@@ -106,6 +106,7 @@ fn compiles_a_container_with_all_settings() {
             target: "/cache/data".into(),
             read_only: true,
             create: false,
+            exclusive: false,
             pin: None,
         },
         Mount::Tmpfs { target: "/cache".into(), size: Bytes(1 << 20) },

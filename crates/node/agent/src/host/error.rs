@@ -95,9 +95,10 @@ impl From<Failure> for ActionError {
             Failure::Device(_) => classify(&failure),
             Failure::Files { .. } | Failure::Folder { .. } => classify(&failure),
             Failure::Guard(source) => match source {
-                GuardError::WharfFolder { .. } | GuardError::Missing { .. } | GuardError::LeadsOut { .. } => {
-                    ActionError::of_replica(chain(&failure))
-                }
+                GuardError::WharfFolder { .. }
+                | GuardError::Missing { .. }
+                | GuardError::LeadsOut { .. }
+                | GuardError::ForeignWriter { .. } => ActionError::of_replica(chain(&failure)),
                 GuardError::Create { .. } => classify(&failure),
                 GuardError::Unreadable { .. } => node_error(&failure),
             },

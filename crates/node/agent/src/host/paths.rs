@@ -34,6 +34,11 @@ pub(super) enum GuardError {
     LeadsOut { container: Name, path: PathBuf },
     #[error("container {container}: cannot create the host path {}", path.display())]
     Create { container: Name, path: PathBuf, source: io::Error },
+    #[error(
+        "a container of Docker or another engine can write to {} ({process}); run `docker compose down` first",
+        path.display()
+    )]
+    ForeignWriter { path: PathBuf, process: String },
     #[error("cannot check the host paths")]
     Unreadable { source: io::Error },
 }

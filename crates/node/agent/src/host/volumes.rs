@@ -3,6 +3,7 @@
 //! The modules below lock, freeze and fill them.
 
 pub(super) mod copy_locks;
+mod folder_restores;
 pub(crate) mod freezes;
 pub(crate) mod host_folders;
 mod nfs;
@@ -20,7 +21,7 @@ use std::{
 use error_chain::chain;
 use image::Prepared;
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey, volume_names::is_anonymous};
-use volumes::{CopyName, CopyStage, Error, Limit, Listed, LocalVolume, Temporary, Writers};
+use volumes::{CopyName, CopyStage, Error, FolderCopy, Limit, Listed, LocalVolume, Temporary, Writers};
 
 use self::{
     copy_locks::Access,
@@ -181,6 +182,9 @@ impl Host {
         let lock = |(name, id): (&Name, &CopyId)| {
             let key = assignment.volume_key(name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
+            if let Some(unfilled) = self.unfilled_copy(&key, *id)? {
+                return Err(Error::Unfilled { path: unfilled.folder()? });
+            }
             let stays_provisional = assignment.template.is_unwritten(name)
                 && self.volumes.stage(&copy_name(&key, *id)?)? == CopyStage::Provisional;
             if !stays_provisional {
@@ -205,9 +209,8 @@ impl Host {
         let (name, lock) = (copy_name(key, id)?, self.lock_copy(key, id, Access::Read)?);
         let path = self.volumes.path(&name);
         match self.volumes.exists(&name)? && self.volumes.stage(&name)? != CopyStage::Partial {
-            true => {
-                Ok((host_folders::open(&path, id)?.with_record(Some(self.volumes.record_path(&name))), lock))
-            }
+            true if id.is_host_folder() => Ok((self.open_folder(key, id)?, lock)),
+            true => Ok((LocalVolume::open(&path)?.with_record(Some(self.volumes.record_path(&name))), lock)),
             false => Err(Error::Missing { path }),
         }
     }
@@ -229,7 +232,18 @@ impl Host {
         id: CopyId,
     ) -> Result<(PathBuf, CopyStage), Error> {
         let name = copy_name(key, id)?;
-        Ok((self.volumes.create_partial(&name)?, self.volumes.stage(&name)?))
+        match (self.volumes.create_partial(&name)?, self.volumes.stage(&name)?) {
+            (path, CopyStage::Partial) if id.is_host_folder() => {
+                Ok((self.begin_folder_restore(key, &FolderCopy(path))?, CopyStage::Partial))
+            }
+            other => Ok(other),
+        }
+    }
+
+    /// Marks a copy that has got all files of a backup.
+    pub(crate) fn end_restore(&self, key: &VolumeKey, id: CopyId) -> Result<(), Error> {
+        self.unfilled_copy(key, id)?.iter().try_for_each(FolderCopy::end_restore)?;
+        self.set_stage(key, id, CopyStage::Complete)
     }
 
     pub(crate) fn set_stage(&self, key: &VolumeKey, id: CopyId, stage: CopyStage) -> Result<(), Error> {

@@ -177,13 +177,14 @@ impl Job {
         if stage != CopyStage::Partial {
             return Ok(());
         }
-        // An earlier version of the agent starts containers without changing the stage.
-        if self.host.runs_with_copy(id) {
+        // An earlier version of the agent starts containers without changing the stage. Those of a host folder do not
+        // see the restored files yet.
+        if !id.is_host_folder() && self.host.runs_with_copy(id) {
             return Err(volumes::Error::Used { path }.into());
         }
         // After a failure, the copy stays for the next attempt, until the leader discards it.
         self.fetch(folder, &path)?;
-        Ok(self.host.set_stage(key, id, CopyStage::Complete)?)
+        Ok(self.host.end_restore(key, id)?)
     }
 
     /// Sends the state, or the archive or the list of a part of a volume.

@@ -225,7 +225,9 @@ pub(super) async fn list_volumes(
     let has_user = configs.iter().any(|config| !model::is_root_user(&config.user));
     let paths =
         configs.into_iter().flat_map(|config| config.volumes).map(|path| (path, String::new())).collect();
-    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths, image_port, has_user })).await?)
+    Ok(stream
+        .send(Frame::Paths(v1::relay_frame::Paths { paths, image_port, has_user, ..Default::default() }))
+        .await?)
 }
 
 async fn answer(host: &Host, stream: &mut RelayStream, images: &[Image]) -> Result<(), StreamError> {

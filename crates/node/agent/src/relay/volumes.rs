@@ -15,7 +15,7 @@ use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
 };
-use volumes::{Compression, CopyStage, Entry, Error, Kind, Writers};
+use volumes::{Compression, Entry, Error, Kind, Writers};
 
 use super::{RelayStream, StreamError, on_thread};
 use crate::{
@@ -69,13 +69,9 @@ fn write_part(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let now = SystemTime::now();
     let (volume, _lock) = of.host.lock_for_reading(of.key, of.id)?;
-    // After a fetch into its project, a client appends a null byte and the time since the fetch began.
-    let (path, fetch_age_ms) = match part.path.split_once('\0') {
-        Some((path, age_ms)) => (path, Some(age_ms.parse::<u64>()?)),
-        None => (part.path.as_str(), None),
-    };
+    let path = &part.path;
     let volume = volume.only(path)?;
-    if let Some(age_ms) = fetch_age_ms {
+    if let Some(age_ms) = part.fetch_age_ms {
         let began = now.checked_sub(Duration::from_millis(age_ms)).unwrap_or(UNIX_EPOCH);
         of.host.record_fetch(of.key, of.id, path, began)?;
     }
@@ -105,15 +101,21 @@ pub(super) fn file_list(entries: Vec<Entry>) -> v1::VolumeFiles {
     v1::VolumeFiles { files: entries.into_iter().map(file).collect() }
 }
 
-/// Sends those paths of the host that have content.
+/// Sends those paths of the host that have content, and those to which other engines write.
 pub(super) async fn survey(
+    host: &Host,
     request: v1::open::SurveyFolders,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
+    let host = host.clone();
     // A path on an NFS server can block for ever.
     let found = on_thread("folder-survey", move || {
         let mut found = v1::relay_frame::Paths::default();
+        let foreign = host.foreign_mounts()?;
         for path in request.paths {
+            found
+                .foreign_writers
+                .extend(foreign.writer(path.as_ref(), None).map(|process| (path.clone(), process)));
             let content = host_folders::content_at(path.as_ref())
                 .map_err(|error| StreamError::Failed(format!("{path}: {error}")))?;
             found.paths.extend(content.map(|content| (path, content)));
@@ -187,5 +189,5 @@ fn restore(host: &Host, key: &VolumeKey, id: CopyId, archive: Chunks) -> Result<
     let _no_starts = host.lock_exclusively(key, id)?;
     let (path, _) = host.create_partial_copy(key, id)?;
     volumes::restore_archive(archive, &path)?;
-    host.set_stage(key, id, CopyStage::Complete)
+    host.end_restore(key, id)
 }

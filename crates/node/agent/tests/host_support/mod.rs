@@ -257,6 +257,7 @@ impl TestHost {
             target: "/mnt".to_owned(),
             read_only: true,
             create: false,
+            exclusive: false,
             pin: None,
         }];
         self.assignment("reaching", replica, Desired::Running, container, vec![])

@@ -38,7 +38,7 @@ impl Copying {
 }
 
 /// Returns the space that a directory takes on the file system of `target`.
-fn used_bytes(directory: &Path, target: &Path) -> Result<u64, Error> {
+pub(crate) fn used_bytes(directory: &Path, target: &Path) -> Result<u64, Error> {
     let device = |path: &Path| rustix::fs::stat(path).map(|stat| stat.st_dev).at("look at", path);
     if device(directory)? != device(target)? {
         return Ok(0);

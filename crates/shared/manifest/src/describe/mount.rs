@@ -54,6 +54,7 @@ struct HostPath {
     read_only: bool,
     create: bool,
     pin: bool,
+    exclusive: bool,
 }
 
 pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
@@ -193,6 +194,9 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
             let fix = "write `hostPath: { path: /srv/data, readOnly: true }`, or `false` to allow writes";
             return Some(("has `readOnly`, which belongs to `hostPath`".to_owned(), fix));
         }
+        Written { host_path: Some(HostPath { exclusive: true, pin: false, .. }), .. } => {
+            return Some(("is `exclusive`, but not pinned to a node".to_owned(), "add `pin: true`"));
+        }
         Written { read_only: Some(_), nfs: Some(_), .. } => {
             let fix = "write `nfs: { server: nas.example, path: /export/uploads, readOnly: true }`";
             return Some(("has `readOnly`, which belongs to `nfs`".to_owned(), fix));
@@ -248,9 +252,9 @@ impl Written {
             Mount::Tmpfs { size, .. } => {
                 Written { target, tmpfs: Some(Tmpfs { size }), ..Written::default() }
             }
-            Mount::HostPath { source: path, read_only, create, pin, target: _ } => Written {
+            Mount::HostPath { source: path, read_only, create, pin, exclusive, target: _ } => Written {
                 target,
-                host_path: Some(HostPath { path, read_only, create, pin: pin.is_some() }),
+                host_path: Some(HostPath { path, read_only, create, pin: pin.is_some(), exclusive }),
                 ..Written::default()
             },
             Mount::Volume {
@@ -318,9 +322,9 @@ impl Written {
         }
         match (self.tmpfs, self.host_path) {
             (Some(Tmpfs { size }), _) => Some(Mount::Tmpfs { target, size }),
-            (None, Some(HostPath { path, read_only, create, pin })) => {
+            (None, Some(HostPath { path, read_only, create, pin, exclusive })) => {
                 let pin = pin.then(|| volume_names::of_host_path(&path));
-                Some(Mount::HostPath { source: path, target, read_only, create, pin })
+                Some(Mount::HostPath { source: path, target, read_only, create, pin, exclusive })
             }
             (None, None) => {
                 Some(Mount::Values { target, source: self.values.source()?, owner, mode, executable, access })
@@ -376,7 +380,14 @@ fn host_path() -> Record<HostPath> {
              the replicas. Write `false` if all nodes have the same files there.",
             BOOLEAN,
             lens!(pin),
+        )
+        .field(
+            "exclusive",
+            "Whether a pinned path [belongs to the namespace](../deploy/reference/folders.md#one-owner). Restores then \
+             go into it.",
+            BOOLEAN,
+            lens!(exclusive),
         );
-    let base = HostPath { path: String::new(), read_only: true, create: false, pin: false };
+    let base = HostPath { path: String::new(), read_only: true, create: false, pin: false, exclusive: false };
     Record::new("HostPath", "A file or directory of the node.", base, fields)
 }

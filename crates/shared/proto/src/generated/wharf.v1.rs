@@ -817,6 +817,9 @@ pub struct HostPath {
     /// Whether the path is data on one node, for which a shared volume stands.
     #[prost(bool, tag = "5")]
     pub pin: bool,
+    /// Whether a pinned path belongs to the namespace. Needs feature level 24.
+    #[prost(bool, tag = "6")]
+    pub exclusive: bool,
 }
 /// Linux capabilities in upper case, without `CAP_`, sorted and without duplicates.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3578,6 +3581,9 @@ pub struct Volume {
     /// Only for the volumes of services with `replication`. Since feature level 23.
     #[prost(message, optional, tag = "9")]
     pub membership: ::core::option::Option<GroupMembership>,
+    /// The path, if the last replica has mounted it as an exclusive folder. Since feature level 24.
+    #[prost(string, optional, tag = "10")]
+    pub exclusive_path: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Volume`.
 pub mod volume {
@@ -4183,6 +4189,9 @@ pub struct VolumePart {
     /// Requests no archive, but an encoded `VolumeFiles` with the file, or with the entries directly in the folder.
     #[prost(bool, tag = "2")]
     pub only_list: bool,
+    /// Records that a project has the files as they were this long ago, so that its edits of them are no conflicts.
+    #[prost(uint64, optional, tag = "3")]
+    pub fetch_age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeFiles {
@@ -8954,6 +8963,9 @@ pub struct ServiceDeclaration {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The name of the node for pinned host paths that have none yet. Exclusive ones require it, and empty ones prefer it.
+    #[prost(string, optional, tag = "23")]
+    pub folder_node: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {
@@ -9170,6 +9182,9 @@ pub struct ApplyResult {
     /// With `imageVolumes: keep`: the names of its images whose `USER` is another one than root.
     #[prost(string, repeated, tag = "30")]
     pub images_with_user: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sentences about the nodes of its new pinned host paths.
+    #[prost(string, repeated, tag = "31")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -14645,6 +14660,12 @@ pub mod relay_frame {
         /// Whether the `USER` of an image is another one than root.
         #[prost(bool, tag = "3")]
         pub has_user: bool,
+        /// The folders to which a container of another engine can write, each with the description of a process.
+        #[prost(btree_map = "string, string", tag = "4")]
+        pub foreign_writers: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
     }
     /// The resource usage of the node's replicas.
     #[derive(Clone, PartialEq, ::prost::Message)]

@@ -75,9 +75,9 @@ impl State {
         let service = self.service(&replica.service).filter(|_| self.level >= FeatureLevel::KEPT_FILES);
         let origin = service.and_then(|service| service.annotations.get(Volume::ORIGIN)).cloned();
         let copies = bound.into_iter().map(|(copy, key)| {
-            let is_folder =
-                sized.iter().flat_map(|it| it.template.host_folders()).any(|it| *it.volume == key.name);
-            let kind = if is_folder { CopyKind::HostFolder } else { CopyKind::Directory };
+            let folder =
+                sized.iter().flat_map(|it| it.template.host_folders()).find(|it| *it.volume == key.name);
+            let kind = if folder.is_some() { CopyKind::HostFolder } else { CopyKind::Directory };
             let new = CopyId::new(kind, ids.next_u64());
             let id = copy.map_or(new, |copy| copy.id);
             if copy.is_none() {
@@ -93,6 +93,12 @@ impl State {
             {
                 volume.origin.clone_from(&origin);
             }
+            if let Some(folder) = folder {
+                let is_exclusive = folder.exclusive || self.is_mounted_exclusively(&key);
+                if let Some(volume) = self.volume_mut(&key) {
+                    volume.exclusive_path = is_exclusive.then(|| folder.path.to_owned());
+                }
+            }
             (key.name, id)
         });
         let mut copies: BTreeMap<Name, CopyId> = copies.collect();
@@ -106,6 +112,13 @@ impl State {
             });
         }
         Some(copies)
+    }
+
+    fn is_mounted_exclusively(&self, key: &VolumeKey) -> bool {
+        let templates = self.mounting_services(key).filter_map(|service| self.target_template(service));
+        templates
+            .flat_map(|it| it.host_folders())
+            .any(|folder| folder.exclusive && *folder.volume == key.name)
     }
 
     pub(crate) fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
@@ -141,6 +154,7 @@ impl State {
                 kept: Vec::new(),
                 size: None,
                 origin: None,
+                exclusive_path: None,
                 data_times: Default::default(),
                 membership: None,
                 created_at: at,

@@ -70,6 +70,7 @@ fn with_replica() -> State {
         target,
         read_only: false,
         create: false,
+        exclusive: false,
         pin: None,
     });
     state.apply_spec("web", web).unwrap();

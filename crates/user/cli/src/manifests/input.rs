@@ -28,6 +28,8 @@ pub struct Input {
     pub may_change_mounts: bool,
     /// `--take-over`.
     pub may_take_over: bool,
+    /// The volumes whose data the command puts into the project's folders before it deploys.
+    pub moved_volumes: BTreeSet<Name>,
     pub consent: Consent,
     /// The value of `WHARF_NAMESPACE` without `-n`. It does not select the namespace of a project.
     pub ignored_namespace: Option<Name>,
@@ -87,6 +89,7 @@ impl Input {
             namespace,
             may_change_mounts: false,
             may_take_over: false,
+            moved_volumes: BTreeSet::new(),
             consent: Consent::default(),
             ignored_namespace,
         }

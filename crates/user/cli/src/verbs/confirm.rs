@@ -22,7 +22,7 @@ pub(super) fn confirm() -> Result<(), Failure> {
 pub(super) fn agrees(question: &str) -> Result<bool, Failure> {
     let mut answer = String::new();
     if stdin().is_terminal() {
-        prompt(&format!("{} [y/N] ", one_line(question)));
+        prompt(&format!("{} [y/N] ", Vec::from_iter(question.lines().map(one_line)).join("\n")));
         stdin().read_line(&mut answer).or_fail("the answer cannot be read")?;
     }
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))

@@ -4,6 +4,8 @@
 //! Commands that deploy read the files. All others need only the namespace, and use the files for names if there are any.
 
 mod down;
+mod first_up;
+mod move_data;
 mod treatments;
 mod up;
 

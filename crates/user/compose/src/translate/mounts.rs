@@ -73,8 +73,7 @@ fn source<'a>(storage: &Storage<'a>, mount: &storage::Mount<'a>) -> Option<Form>
             size_bytes: storage.size(&name, mount.field),
         })),
         Source::Files(_) => None,
-        Source::Other(key, value) => {
-            let mut source = OfNode::of_field(key, value);
+        Source::OfNode(mut source) => {
             // `volumes_from` can make a mount read-only.
             if let OfNode::HostPath { read_only, .. } | OfNode::Nfs { read_only, .. } = &mut source {
                 *read_only |= mount.is_read_only;
@@ -99,10 +98,7 @@ fn tmpfs(field: Field<'_>, text: &str) -> Mount {
             "",
         );
     }
-    Mount {
-        target: container::absolute(target),
-        form: Form::OfNode(OfNode::of_field("tmpfs", storage::tmpfs(size))),
-    }
+    Mount { target: container::absolute(target), form: Form::OfNode(storage::tmpfs(size)) }
 }
 
 /// Returns the mount with the local files of a bind mount, and declares their config or secret.
@@ -118,7 +114,7 @@ fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &storage::Mount<'_>
     let (kind, expects_files) = match &mount.source {
         Source::Files(chosen) => (chosen.unwrap_or(usual), true),
         Source::Volume { name, .. } => (usual, name.as_str().starts_with("file--")),
-        Source::Other(..) => return None,
+        Source::OfNode(_) => return None,
     };
     if content.metadata.is_empty() && expects_files {
         let message = format!("`{shown}` is missing, so a new service gets an empty folder in its place");

@@ -11,6 +11,7 @@ mod binds;
 mod volumes;
 
 mod folders;
+mod host_folders;
 mod pins;
 mod relatives;
 mod shipment;
@@ -27,11 +28,12 @@ use std::{
 };
 
 use model::{Name, ValueSetKind};
-use serde_json::Value as Json;
 
 use super::field::Field;
+use super::mounts::forms::OfNode;
 use super::{Context, DataFolder, LocalSource, NamedVolume, container};
 use crate::LocalFiles;
+pub use host_folders::{Folders, OwnFolder};
 pub use relatives::{Relatives, is_folder_volume};
 pub(super) use shipment::Shipment;
 pub(super) use volumes::tmpfs;
@@ -77,8 +79,7 @@ pub(super) enum Source {
     },
     /// Only [`Mount::files`], with the kind of their values. `None`: their content decides.
     Files(Option<ValueSetKind>),
-    /// The field of a mount in a manifest, with its value.
-    Other(&'static str, Json),
+    OfNode(OfNode),
 }
 
 /// The source of a mount, as far as it follows from that mount alone.
@@ -270,7 +271,7 @@ impl<'a> Storage<'a> {
             Some("volume") | None => Some(entry.with(volumes::read(self, context, service, &entry)?)),
             Some("tmpfs") => {
                 let size = field.get("tmpfs.size").and_then(Field::bytes);
-                Some(entry.with(Wanted::Source(Source::Other("tmpfs", tmpfs(size)))))
+                Some(entry.with(Wanted::Source(Source::OfNode(tmpfs(size)))))
             }
             Some(other) => {
                 let message = format!("wharf has no mounts of the type `{other}`");

@@ -9,7 +9,7 @@ use std::{
 use manifest::{Place, Problem};
 use model::{Declaration, Name, ServiceDeclaration, ServiceKey};
 
-use super::Relatives;
+use super::{Folders, OwnFolder, Relatives};
 use crate::LocalFiles;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,11 @@ pub struct Translation {
     pub closed_hosts: Vec<model::HostName>,
     /// The images to build and push before the objects are applied. Each image occurs once.
     pub builds: Vec<Build>,
+    /// `x-wharf.folders`, if the files have it.
+    pub folders: Option<Folders>,
+    pub own_folders: BTreeSet<OwnFolder>,
+    /// The project's folder on the host that has its `own_folders`, after [`Translation::move_to`].
+    pub home: Option<PathBuf>,
     /// The folders that became volumes.
     pub data_folders: Vec<DataFolder>,
     /// The volumes that are named or anonymous volumes under Docker, and not folders.

@@ -187,3 +187,22 @@ fn written_project_files_make_updates_stop_first_unless_the_order_is_stated() {
         );
     }
 }
+
+#[test]
+fn with_host_folders_relative_mounts_follow_the_home_unless_they_name_their_kind() {
+    let text = "x-wharf: {folders: host}
+services:
+  a:
+    image: a
+    scale: 2
+    volumes: ['./postgres:/a', '../certs:/b:ro', './conf:/c:ro', '/srv/logs:/d']
+    x-wharf: {as: {/c: config}}";
+    let mut translation = translate(&files(), text).unwrap();
+    translation.move_to("/opt/shop".as_ref());
+    assert_eq!(
+        mounts(&translation),
+        ["/opt/shop/postgres pinned", "/opt/certs pinned", "files 644", "/srv/logs pinned"]
+    );
+    assert_eq!(translation.own_folders.len(), 2);
+    assert!(translate(&files(), &text.replace("scale: 2", "deploy: {mode: global}")).is_err());
+}

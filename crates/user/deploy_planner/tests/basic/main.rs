@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod contexts;
+mod home;
 mod order;
 mod owners;
 mod scripts;

@@ -44,7 +44,14 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
         "watch" => update.watch = millis(value),
         "writes" => {
             let (source, target) = (value.to_owned(), value.to_owned());
-            let mount = model::Mount::HostPath { source, target, read_only: false, create: false, pin: None };
+            let mount = model::Mount::HostPath {
+                source,
+                target,
+                read_only: false,
+                create: false,
+                exclusive: false,
+                pin: None,
+            };
             spec.template.main.mounts.push(mount);
         }
         "probe" => {

@@ -97,6 +97,7 @@ pub(crate) fn template_with_options() -> ReplicaTemplate {
                 target: "/a".into(),
                 read_only: false,
                 create: true,
+                exclusive: false,
                 pin: None,
             },
             Mount::Volume {
@@ -175,6 +176,7 @@ fn full_container() -> ContainerSpec {
                 target: "/var/data".into(),
                 read_only: true,
                 create: false,
+                exclusive: false,
                 pin: None,
             },
         ],

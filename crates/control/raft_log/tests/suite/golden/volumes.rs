@@ -92,6 +92,7 @@ pub(crate) fn state() -> State {
         size: None,
         created_at: AT,
         origin: None,
+        exclusive_path: None,
         data_times: Default::default(),
         membership: None,
     };

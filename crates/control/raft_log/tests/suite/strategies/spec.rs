@@ -307,7 +307,7 @@ fn mount() -> impl Strategy<Value = Mount> {
             }),
         (text(), text(), any::<[bool; 3]>()).prop_map(|(source, target, [read_only, create, pin])| {
             let pin = pin.then(|| model::volume_names::of_host_path(&source));
-            Mount::HostPath { source, target, read_only, create, pin }
+            Mount::HostPath { source, target, read_only, create, exclusive: pin.is_some() && create, pin }
         }),
         (text(), option::of(text()), text()).prop_map(|(image, sub_path, target)| Mount::Image {
             image: ImageRef::named(image),

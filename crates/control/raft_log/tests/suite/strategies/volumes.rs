@@ -74,6 +74,7 @@ pub(crate) fn volume() -> impl Strategy<Value = Volume> {
     let size = proptest::option::of(any::<u64>().prop_map(model::Bytes));
     (volume_key(), copy(), generation(), vec(kept, 0..3), size, time(), any::<Option<String>>()).prop_map(
         |(key, current, generation, kept, size, created_at, origin)| Volume {
+            exclusive_path: size.map(|_| "/srv/shop/data".to_owned()),
             data_times: model::DataTimes {
                 copies: kept.iter().map(|kept| (kept.copy.id, kept.until)).collect(),
                 rewound_at: created_at,

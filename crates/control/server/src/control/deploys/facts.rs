@@ -114,6 +114,10 @@ impl Control {
                 .filter_map(|(node, it)| Some((node.clone(), it.paths.get(path)?.clone())))
                 .collect(),
             answered: answers.iter().map(|(node, _)| node.clone()).collect(),
+            foreign_writers: answers
+                .iter()
+                .filter_map(|(node, it)| Some((node.clone(), it.foreign_writers.get(path)?.clone())))
+                .collect(),
         };
         for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
             let own = images.iter().zip(&volumes).filter(|((service, _), _)| *service == declared.key);

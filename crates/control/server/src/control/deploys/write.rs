@@ -243,6 +243,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         value_warnings: applied.value_warnings.iter().filter(may_know).map(ToString::to_string).collect(),
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
         warnings: applied.warnings.clone(),
+        notes: applied.notes.clone(),
         release: applied.current.as_ref().and_then(|service| Some(service.last_release.as_ref()?.number)),
         has_stages: applied.current.as_ref().is_some_and(|service| service.stage().is_some()),
         earlier_failure: applied.earlier_failure.clone(),

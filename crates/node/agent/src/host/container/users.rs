@@ -254,6 +254,7 @@ mod tests {
             target: "/srv".into(),
             read_only: false,
             create: false,
+            exclusive: false,
             pin: None,
         }];
         let location = ("10.201.0.0/16".parse().unwrap(), [10, 201, 0, 0].into());

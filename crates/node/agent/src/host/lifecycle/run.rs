@@ -147,6 +147,7 @@ impl Host {
         granted_folders::check(&assignment.template, assignment.restriction.as_deref())
             .map_err(|error| classify(&error))?;
         self.guard_host_paths(&assignment.template).map_err(|error| classify(&error))?;
+        self.guard_exclusive_folders(&assignment.template).map_err(|error| classify(&error))?;
         host_paths::create(assignment, |container| Some(sandbox.containers.get(container)?.ids()))
             .map_err(|error| classify(&error))?;
         // Repeated before each start, because a crash of the host can leave empty files.

@@ -170,6 +170,7 @@ mod tests {
             target: target.into(),
             read_only: false,
             create: false,
+            exclusive: false,
             pin: None,
         };
         main.mounts = paths.map(asked).into();

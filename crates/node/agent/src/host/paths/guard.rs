@@ -5,6 +5,7 @@
 //! path within the file system, so that neither symbolic links nor bind mounts bypass the check. `hidden.rs` has
 //! the exception for containers with `hostPid` or `privileged`.
 
+mod foreign_writers;
 mod hidden;
 
 use std::{
@@ -88,6 +89,7 @@ struct Mounted {
     /// The mounted directory within the file system of the device.
     root: PathBuf,
     at: PathBuf,
+    is_writable: bool,
 }
 
 /// A directory of a file system with everything below it, independent of its mount points.
@@ -104,7 +106,12 @@ impl MountTable {
         let mounted = |line: &str| {
             let mut fields = line.split(' ').skip(2);
             let device = fields.next()?.to_owned();
-            Some(Mounted { device, root: unescape(fields.next()?), at: unescape(fields.next()?) })
+            Some(Mounted {
+                device,
+                root: unescape(fields.next()?),
+                at: unescape(fields.next()?),
+                is_writable: fields.next().is_some_and(|options| options.starts_with("rw")),
+            })
         };
         MountTable(text.lines().filter_map(mounted).collect())
     }

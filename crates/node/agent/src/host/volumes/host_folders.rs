@@ -1,21 +1,18 @@
 //! Copies of volumes that are folders of this host ([`model::HostFolder`]).
 //!
-//! The directory of such a copy has only a link to the folder. Backups and conversions read the folder; nothing else
-//! follows the link, so the deletion of the copy leaves the folder as it is.
+//! [`FolderCopy`] describes their directories, and `folder_restores` replaces their files.
 
 use std::{
     io,
-    os::unix::fs::{MetadataExt, symlink},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use model::{Assignment, CopyId, Mount};
-use volumes::{Error, LocalVolume};
+use volumes::FolderCopy;
 
 use super::volume_owners::first_owner;
 use crate::host::{Host, error::Failure, paths::granted_folders::Confined};
-
-const LINK: &str = "host-folder";
 
 /// A tree of more empty folders than this was made by a program, and not by mounts.
 const MAX_EMPTY_FOLDERS: usize = 100;
@@ -32,16 +29,20 @@ impl Host {
             }
         }
         for folder in assignment.template.host_folders() {
+            let path = Path::new(folder.path);
+            // Restricted replicas control the links below their granted folder.
+            let trusted = Confined::of(assignment.restriction.as_deref(), path).map_or(path, |it| it.top);
+            let resolved = trusted.canonicalize().unwrap_or_else(|_| trusted.to_owned());
+            let resolved: PathBuf = resolved.iter().chain(path.iter().skip(trusted.iter().count())).collect();
             self.volumes.create_with(&self.copy_of(assignment, folder.volume)?, |new| {
-                let path = Path::new(folder.path);
-                // Restricted replicas control the links below their granted folder.
-                let trusted = Confined::of(assignment.restriction.as_deref(), path).map_or(path, |it| it.top);
-                let resolved = trusted.canonicalize().unwrap_or_else(|_| trusted.to_owned());
-                let resolved: PathBuf =
-                    resolved.iter().chain(path.iter().skip(trusted.iter().count())).collect();
-                symlink(resolved, new.join(LINK))?;
+                FolderCopy(new.to_owned()).link_to(&resolved)?;
                 Ok(first_owner(None, (0, 0)))
             })?;
+            // A user may have moved the folder to another disk, and left a link.
+            if folder.exclusive {
+                let copies = self.folder_copies(&assignment.volume_key(folder.volume))?;
+                copies.iter().try_for_each(|(_, copy)| copy.follow(&resolved))?;
+            }
         }
         Ok(())
     }
@@ -50,22 +51,8 @@ impl Host {
     pub(crate) fn folder_of(&self, id: CopyId) -> Option<PathBuf> {
         let (all, end) = (id.is_host_folder().then(|| self.list_copies())?.ok()?, format!(".{id}"));
         let copy = all.iter().find(|copy| copy.name.as_str().ends_with(&end))?;
-        self.volumes.path(&copy.name).join(LINK).read_link().ok()
+        FolderCopy(self.volumes.path(&copy.name)).folder().ok()
     }
-}
-
-/// Opens the data of the copy with this directory.
-pub(in crate::host) fn open(directory: &Path, id: CopyId) -> Result<LocalVolume, Error> {
-    if !id.is_host_folder() {
-        return LocalVolume::open(directory);
-    }
-    let path = directory.join(LINK);
-    let path = path.read_link().map_err(|_| Error::Missing { path })?;
-    if path.is_file() {
-        let source = io::Error::other("it is a single file; mount its folder, or move it into the project");
-        return Err(Error::Io { doing: "copy", path, source });
-    }
-    LocalVolume::open_without_links(&path)
 }
 
 /// Returns a text that identifies the file or folder at a path, unless it has no content.

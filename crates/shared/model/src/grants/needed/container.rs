@@ -107,7 +107,7 @@ impl Needs {
 
     fn mount(&mut self, at: &str, mount: &Mount) {
         match mount {
-            Mount::HostPath { source, target: _, read_only, create, pin: _ } => {
+            Mount::HostPath { source, target: _, read_only, create, pin: _, exclusive: _ } => {
                 let used = FolderUse { path: source.clone(), read_only: *read_only, create: *create };
                 self.add(format!("{at}.hostPath"), Some("volumes"), Grant::HostPath(used));
             }

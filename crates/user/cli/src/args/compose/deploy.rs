@@ -41,6 +41,9 @@ pub struct Up {
     /// If the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
     #[arg(long)]
     pub atomic: bool,
+    /// With `folders: host`: stop the services whose data is in volumes, and put it into the project's folders
+    #[arg(long, conflicts_with = "services")]
+    pub move_data: bool,
     /// Deploy nothing if a newer Git commit is deployed (exit code 7)
     #[arg(long)]
     pub refuse_older: bool,

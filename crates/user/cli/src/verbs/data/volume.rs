@@ -3,13 +3,14 @@
 mod archive;
 mod copies;
 pub(crate) mod files;
-mod import;
+pub(crate) mod import;
 mod moves;
 mod preparation;
 mod show;
 
 use client::{
     Client,
+    text::one_line,
     volumes::{Listing, VolumeView, list, list_again},
 };
 use model::{Replication, ServiceKey, Slot, VolumeKey};
@@ -18,6 +19,7 @@ use crate::{
     args::{Global, Volume, target::Target},
     connect::connect,
     exit::{Code, Failure},
+    output::transfer,
     verbs::confirm::confirm_deletion,
 };
 pub(crate) use copies::{Data, remove_deleted, remove_volume};
@@ -107,6 +109,21 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
     }
     Ok(Code::Done)
+}
+
+/// Waits until restored or adopted files are in the exclusive folder of a volume, if it has one.
+pub(super) async fn await_folder(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    let listing = list_again(client, Some(&key.namespace)).await?;
+    let Some(folder) = listing.volume(key).and_then(|found| found.volume.exclusive_folder()) else {
+        return Ok(());
+    };
+    let state = || one_line(&format!("copying the files into {folder}"));
+    let filled = transfer::show(&key.to_string(), state, files::await_readable(client, key)).await;
+    filled.map_err(|failure| {
+        failure.help(format!(
+            "the node keeps trying; `wharf volume describe {key}` names the earlier copy to adopt"
+        ))
+    })
 }
 
 /// Returns a volume that an earlier request has found.

@@ -6,6 +6,7 @@ pub mod deployed;
 mod earlier_routes;
 mod earlier_volumes;
 mod execution;
+pub mod home;
 pub mod local_data;
 mod older_servers;
 pub mod origin;
@@ -14,7 +15,11 @@ mod projects;
 mod running_mounts;
 mod sharing;
 
-use client::{Client, deploy::Deployment, text::lines};
+use client::{
+    Client,
+    deploy::Deployment,
+    text::{lines, one_line},
+};
 pub use client::{
     amend::Expected,
     deploy::{ANNOTATION, Ownership},
@@ -90,6 +95,9 @@ pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deploym
     for service in plan.declared_services() {
         let of_script = service.script_note().filter(|_| !started_later.contains(&service.key));
         eprint(&lines(service.notes().into_iter().chain(of_script)));
+        eprint(&lines(
+            service.result.notes.iter().map(|it| one_line(&format!("note: {} {it}", service.key))),
+        ));
         warn_of(&service.database_warnings());
         if let Some(((_, running), new)) = service.before().zip(service.spec()) {
             warn_of(deploy_planner::variables::erased(&service.key, running, &new.template).as_slice());

@@ -195,7 +195,7 @@ async fn deploy_dependencies(
 /// Returns the job for a command of a service.
 fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<ServiceDeclaration, Failure> {
     let service = input.manifests.services().find(|service| service.key == *key);
-    let ServiceDeclaration { spec, labels, built, .. } =
+    let ServiceDeclaration { spec, labels, built, folder_node, .. } =
         service.ok_or_else(|| Failure::new(format!("{key} is not declared")))?;
     if args.service_ports && spec.template.ports.iter().any(|port| port.publish.is_some()) {
         return Err(Failure::new(format!(
@@ -233,6 +233,7 @@ fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Servic
         labels: labels.clone().into_iter().chain(args.labels.iter().cloned()).collect(),
         annotations: [(Service::RUN_OF.to_owned(), key.name.to_string())].into(),
         built: built.clone(),
+        folder_node: folder_node.clone(),
         // The name must not be that of an existing service.
         expects: Some(Version::default()),
         ..ServiceDeclaration::new(ServiceKey { name, ..key.clone() }, spec)

@@ -11,9 +11,9 @@ use deploy_planner::{builds::Wanted, services::Treatment};
 use model::{FeatureLevel, Mode as Kind, RestartWhen, ServiceKey, ServiceSpec};
 
 use super::{
-    Mode, Project, attached, down,
+    Mode, Project, attached, down, first_up,
     lifecycle::{Containers, Keys, exit_code},
-    local_images,
+    local_images, move_data,
     treatments::Treatments,
 };
 use crate::{
@@ -43,9 +43,17 @@ pub(super) async fn run(
     dialect: Dialect,
     mode: Mode,
 ) -> Result<ExitCode, Failure> {
-    let input = read(global, &mut args)?;
+    let mut input = read(global, &mut args)?;
+    let client = &mut connect(&global.in_namespace(input.namespace.clone())).await?;
+    if args.move_data {
+        move_data::run(client, &mut input, mode).await?;
+    } else if mode == Mode::Apply {
+        if first_up::offer_folders(client, &input).await? {
+            input = read(global, &mut args)?;
+        }
+        first_up::offer_imports(client, &input).await?;
+    }
     let global = global.in_namespace(input.namespace.clone());
-    let client = &mut connect(&global).await?;
     if args.detach || args.wait || args.no_start || mode == Mode::DryRun {
         return deploy(client, input, &args, dialect, mode).await.map(Into::into);
     }
@@ -187,8 +195,18 @@ async fn renew(
     ownership: &Ownership,
     renewed: &BTreeSet<ServiceKey>,
 ) -> Result<(), Failure> {
-    let namespace = input.namespace.clone();
     confirm_deletion(input.consent, "the anonymous volumes of", renewed)?;
+    rehearse(client, input, ownership).await?;
+    down::delete_with_anonymous_volumes(client, &input.namespace, renewed).await
+}
+
+/// Builds the images and plans the deploy, so that its refusals and questions come before a deletion.
+pub(super) async fn rehearse(
+    client: &mut Client,
+    input: &mut Input,
+    ownership: &Ownership,
+) -> Result<(), Failure> {
+    let namespace = input.namespace.clone();
     let mut prepared = input.clone();
     apply::prepare(client, &mut prepared, ownership).await?;
     for (reference, digest) in prepared.manifests.services().flat_map(|service| &service.built) {
@@ -198,7 +216,6 @@ async fn renew(
     input.consent.yes = true;
     input.skip_builds();
     apply::preview(client, input.clone(), ownership).await?;
-    down::delete_with_anonymous_volumes(client, &namespace, renewed).await?;
     Ok(())
 }
 

@@ -17,6 +17,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Top level: x-wharf", paths: &["x-wharf"], rows: &[
         ("traefik", Translated("the configuration files of [Traefik](#traefik)")),
         ("builds", Translated("`reuse` [skips the builds](releases.md#builds) whose inputs are unchanged; a service can have its own value")),
+        ("folders", Translated("`host` makes relative mounts [the real folders of the project's host](folders.md). The default is `cluster`")),
         ("variables", Translated("the name of a secret that [takes the place of `.env`](releases.md#variables)")),
         ("contexts", Translated("the [clusters](compose.md#development-beside-production) that the project may be deployed to")),
     ] },

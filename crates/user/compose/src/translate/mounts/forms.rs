@@ -88,6 +88,8 @@ pub(crate) enum OfNode {
         create: bool,
         #[serde(default)]
         pin: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        exclusive: bool,
     },
     Nfs {
         server: String,
@@ -128,13 +130,6 @@ impl Mount {
 impl From<Mount> for Json {
     fn from(mount: Mount) -> Json {
         serde_json::to_value(mount).expect("all keys are texts")
-    }
-}
-
-impl OfNode {
-    /// Converts the field of a mount that the plan of the storage has.
-    pub(super) fn of_field(key: &str, value: Json) -> OfNode {
-        serde_json::from_value(Json::from_iter([(key, value)])).expect("the plan has only these forms")
     }
 }
 

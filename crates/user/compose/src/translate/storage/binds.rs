@@ -3,9 +3,8 @@
 use std::{path::Path, rc::Rc};
 
 use model::ValueSetKind;
-use serde_json::json;
 
-use super::{Entry, Local, Mount, Shipment, Source, Wanted, pins};
+use super::{Entry, Folders, Local, Mount, OfNode, Shipment, Source, Wanted, host_folders, pins};
 use crate::translate::field::Field;
 use crate::translate::value_sets::{Content, ContentError};
 use crate::translate::{Context, container, docker_socket, names};
@@ -37,13 +36,22 @@ pub(super) fn read<'a>(
     }
     if docker_socket::is_socket(&text) {
         docker_socket::refuse(service, entry.field);
-        let socket = json!({ "path": text, "readOnly": entry.is_read_only, "pin": false });
-        return Some(entry.with(Wanted::Source(Source::Other("hostPath", socket))));
+        let socket = OfNode::HostPath {
+            path: text,
+            read_only: entry.is_read_only,
+            create: false,
+            pin: false,
+            exclusive: false,
+        };
+        return Some(entry.with(Wanted::Source(Source::OfNode(socket))));
     }
     let mount = match choice {
         Some("volume") => entry.with(Wanted::Local(Local { path, is_file: false, is_sent: false })),
         Some("config") => values(context, entry, &path, ValueSetKind::Config)?,
         Some("secret") => values(context, entry, &path, ValueSetKind::Secret)?,
+        None if is_relative(entry.field, written) && context.folders == Some(Folders::Host) => {
+            entry.with(Wanted::Source(host_folders::source(context, service, entry, &text)?))
+        }
         None if is_relative(entry.field, written) => {
             warn_about_sources(context, service, entry, &path);
             entry.with(Wanted::Local(Local { is_file: is_file(context, entry, &path)?, path, is_sent: true }))
@@ -127,7 +135,8 @@ pub(super) fn host_path<'a>(service: Field<'a>, mount: &Entry<'a>, path: &str) -
         let message = format!("nodes refuse to mount `{path}`, which contains wharf's own files");
         field.warn(
             message,
-            "mount a folder inside it, or add `pid: host` to a service that has to see the whole node",
+            "mount a folder inside it, or add `pid: host` to a service that has to see the whole node, which also \
+             lets it see and signal the processes of the host",
         );
     }
     if field.text_at("bind.propagation").is_some_and(|mode| !matches!(mode, "private" | "rprivate")) {
@@ -137,10 +146,13 @@ pub(super) fn host_path<'a>(service: Field<'a>, mount: &Entry<'a>, path: &str) -
     let is_read_only = mount.is_read_only || ["/etc/localtime", "/etc/timezone"].contains(&path);
     let create = field.get("bind.create_host_path").and_then(Field::boolean) == Some(true);
     let pin = !pins::is_of_system(path) && choice(service, mount) != Some("sharedPath");
-    Some(Source::Other(
-        "hostPath",
-        json!({ "path": path, "readOnly": is_read_only, "create": create, "pin": pin }),
-    ))
+    Some(Source::OfNode(OfNode::HostPath {
+        path: path.to_owned(),
+        read_only: is_read_only,
+        create,
+        pin,
+        exclusive: false,
+    }))
 }
 
 /// Returns whether a path of the project is a file, or is meant to be one. Returns nothing after an error.

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::{Mount, Source, Storage};
+use super::{Mount, OfNode, Source, Storage};
 use crate::translate::workloads::Workload;
 use crate::translate::{Context, credentials};
 
@@ -30,8 +30,10 @@ struct User<'w, 'a> {
 /// Removes the pins that contradict the placement of their services, with a warning.
 pub(super) fn release<'a>(storage: &mut Storage<'a>, context: &Context<'a>) {
     let user = |service: &str, mount: &Mount<'a>| {
-        let Source::Other("hostPath", value) = &mount.source else { return None };
-        let path = value["path"].as_str().filter(|_| value["pin"] == true)?.to_owned();
+        let Source::OfNode(OfNode::HostPath { path, pin: true, exclusive: false, .. }) = mount.source.clone()
+        else {
+            return None;
+        };
         Some(User { workload: context.workloads.of_service(service)?, path, writes: !mount.is_read_only })
     };
     let all =
@@ -50,8 +52,8 @@ pub(super) fn release<'a>(storage: &mut Storage<'a>, context: &Context<'a>) {
                     ),
                 );
             }
-            if let Source::Other(_, value) = &mut mount.source {
-                value["pin"] = false.into();
+            if let Source::OfNode(OfNode::HostPath { pin, .. }) = &mut mount.source {
+                *pin = false;
             }
         }
     }

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, path::Path};
 
 use model::Name;
 
-use super::{Source, Storage, volume_names};
+use super::{OfNode, Source, Storage, volume_names};
 use crate::translate::{Context, names};
 
 /// The volumes that an earlier apply may have used for a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relatives {
     /// The anonymous volume at its target, and those of its folder and of the folders around it.
-    names: Vec<Name>,
+    pub(super) names: Vec<Name>,
     /// The start of the names of the volumes of folders inside its folder.
     inner: Option<String>,
 }
@@ -43,10 +43,10 @@ impl<'a> Storage<'a> {
                     let folder = match &mount.source {
                         Source::Files(Some(_)) => None,
                         // A variable can spell a folder of the project as an absolute path.
-                        Source::Other("hostPath", source) => {
-                            source["path"].as_str().map(Path::new).filter(|path| path.starts_with(directory))
+                        Source::OfNode(OfNode::HostPath { path, .. }) => {
+                            Some(Path::new(path)).filter(|path| path.starts_with(directory))
                         }
-                        Source::Files(None) | Source::Volume { .. } | Source::Other(..) => {
+                        Source::Files(None) | Source::Volume { .. } | Source::OfNode(_) => {
                             mount.path.as_deref()
                         }
                     };

@@ -1,8 +1,8 @@
 //! Named and anonymous volumes, and the options of the driver `local`, which can make them other kinds of mounts.
 
-use serde_json::{Value as Json, json};
-
-use super::{Entry, Local, Source, Storage, Volume, Wanted, binds, volume_names};
+use super::{
+    Entry, Folders, Local, OfNode, Source, Storage, Volume, Wanted, binds, host_folders, volume_names,
+};
 use crate::translate::field::Field;
 use crate::translate::{Context, container, names, quantities};
 
@@ -10,8 +10,8 @@ use crate::translate::{Context, container, names, quantities};
 const DEFAULT_TMPFS_BYTES: u64 = 4 << 30;
 
 /// Returns the `tmpfs` of a mount in a manifest.
-pub(in crate::translate) fn tmpfs(bytes: Option<u64>) -> Json {
-    json!({ "size": bytes.filter(|bytes| *bytes > 0).unwrap_or(DEFAULT_TMPFS_BYTES) })
+pub(in crate::translate) fn tmpfs(bytes: Option<u64>) -> OfNode {
+    OfNode::Tmpfs { size_bytes: bytes.filter(|bytes| *bytes > 0).unwrap_or(DEFAULT_TMPFS_BYTES) }
 }
 
 pub(super) fn read<'a>(
@@ -105,6 +105,10 @@ fn of_options<'a>(
             let path = below(&context.project.directory.join(device).to_string_lossy());
             let is_relative = |written| !device.starts_with('/') || binds::is_relative(options, written);
             if options.get("device").is_some_and(is_relative) {
+                if context.folders == Some(Folders::Host) {
+                    let entry = Entry { is_read_only, ..mount.clone() };
+                    return host_folders::source(context, service, &entry, &path).map(Wanted::Source);
+                }
                 return Some(Wanted::Local(Local { path: path.into(), is_file: false, is_sent: true }));
             }
             binds::host_path(service, &Entry { is_read_only, ..mount.clone() }, &path).map(Wanted::Source)
@@ -115,13 +119,14 @@ fn of_options<'a>(
             warn_about_others(if is_version_4 { &["addr", "nfsvers", "vers"] } else { &["addr"] });
             let (host, path) = device.rsplit_once(':').unwrap_or(("", device));
             let server = value("addr").unwrap_or(host).trim_matches(['[', ']']);
-            let export = json!({ "server": server, "path": below(path), "readOnly": is_read_only });
-            Some(Wanted::Source(Source::Other("nfs", export)))
+            let export =
+                OfNode::Nfs { server: server.to_owned(), path: below(path), read_only: is_read_only };
+            Some(Wanted::Source(Source::OfNode(export)))
         }
         Some("tmpfs") => {
             warn_about_others(&["size"]);
             options.warn_at_key("each container has its own tmpfs, which is empty after a restart", "");
-            Some(Wanted::Source(Source::Other("tmpfs", tmpfs(value("size").and_then(quantities::bytes)))))
+            Some(Wanted::Source(Source::OfNode(tmpfs(value("size").and_then(quantities::bytes)))))
         }
         other => {
             let message =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Mount, Source, Storage, all_services};
+use super::{Mount, OfNode, Source, Storage, all_services};
 use crate::translate::Context;
 use crate::translate::field::Field;
 
@@ -16,7 +16,7 @@ pub(super) fn with_inherited<'a>(
     let (mut open, mut seen) = (vec![(service, false)], BTreeSet::from([service.key]));
     while let Some((next, is_read_only)) = open.pop() {
         let is_passed = |mount: &&Mount<'a>| {
-            next.key == service.key || !matches!(mount.source, Source::Other("tmpfs", _))
+            next.key == service.key || !matches!(mount.source, Source::OfNode(OfNode::Tmpfs { .. }))
         };
         for mount in storage.mounts_of(next.key).iter().filter(is_passed) {
             if mounts.iter().all(|other| other.target != mount.target) {

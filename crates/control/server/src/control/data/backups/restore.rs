@@ -41,9 +41,20 @@ impl Plan {
             subject: subject.to_string(),
             backup: backup.map(Into::into),
         });
+        let enters_folder = |key: &model::VolumeKey| {
+            let [BackupChange::Restore { restores, .. }] = &changes[..] else { return false };
+            let restore = restores.get(&BackupSubject::Volume(key.clone())).zip(state.volumes().get(key));
+            restore.is_some_and(|(it, volume)| {
+                it.copy_on(it.node.unwrap_or(volume.current.node)).is_host_folder()
+            })
+        };
         let answer = v1::RestoreBackupsResponse {
             items: items.collect(),
-            notes: recovery.warnings(state).into_iter().chain(recovery.other_lives(all)).collect(),
+            notes: recovery
+                .warnings(state, enters_folder)
+                .into_iter()
+                .chain(recovery.other_lives(all))
+                .collect(),
             idle_services: Vec::new(),
         };
         Plan { answer, server: None, changes }
@@ -100,7 +111,10 @@ impl Control {
             recovery.0.insert(target, (source, Some(backup)));
         }
         recovery.add_members(&view.state, &all);
-        if let Some(key) = recovery.overlapping(&view.state).next() {
+        // The manager checks exclusive folders.
+        let is_exclusive =
+            |key| view.state.volumes().get(key).is_some_and(|it| it.exclusive_folder().is_some());
+        if let Some(key) = recovery.overlapping(&view.state).find(|key| !is_exclusive(key)) {
             return Err(Status::failed_precondition(format!(
                 "services mount a path that overlaps with {key}, and would no longer see its files; fetch them with \
                  `wharf backup cp`, or restore them with --as"

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use manager::{Request, View, VolumeRequest, check_restore, others_in_group};
-use model::{CopyId, Node, VolumeCopy, VolumeKey};
+use model::{CopyId, CopyKind, Node, VolumeCopy, VolumeKey};
 use proto::v1::{self, Reason, open, relay_frame::Frame, restore_volume_request::Part};
 use store::ReportedCopies;
 use tonic::{Status, Streaming};
@@ -29,12 +29,14 @@ impl Control {
         let key = volume_key(start.volume)?;
         let view = self.view_with_agents(|_, _| true).await?;
         // These checks save a useless upload. The manager repeats them after it.
-        crate::control::grants::check(&view.state, &binding, |check| check.volume(&key))?;
+        crate::control::grants::check(&view.state, &binding, |check| check.replacement_of(&key))?;
         let node = self.restore_target(&view, &key, start.node.as_deref())?;
         check_restore(ReportedCopies { state: &view.state, observed: &view.observed }, &key, node.info.id)
             .map_err(request_error)?;
         let id = crate::random().map_err(internal)?;
-        let copy = VolumeCopy { id: CopyId(id), node: node.info.id };
+        let kind =
+            view.state.volumes().get(&key).map_or(CopyKind::Directory, |it| it.restored_kind(node.info.id));
+        let copy = VolumeCopy { id: CopyId::new(kind, id), node: node.info.id };
         let write = open::WriteVolume { copy: copy.id.0, volume: Some((&key).into()) };
         let relay = self.relays.open(copy.node, open::Request::WriteVolume(write)).await?;
         let (control, restore) = (self.clone(), VolumeRequest::Restore { volume: key.clone(), copy });

@@ -6,9 +6,10 @@ use client::{
     Client,
     display::size,
     query::{self, StatusQuery},
+    status::ServiceView,
     text::one_line,
 };
-use model::{BackupSubject, Service, ServiceKey, Timestamp};
+use model::{BackupSubject, RestartWhen, Service, ServiceKey, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
 
 use super::{label, wait};
@@ -19,7 +20,7 @@ use crate::{
         clock::{self, Clock},
         eprint, print, warn_of,
     },
-    verbs::confirm::confirm,
+    verbs::{confirm::confirm, data::volume::await_folder},
     wait::{WaitTarget, for_replicas},
 };
 
@@ -61,6 +62,9 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
     match scope {
         // A service that was broken before may need more than its data.
         Scope::Volumes(_) => {
+            for key in subjects.iter().filter_map(BackupSubject::volume) {
+                await_folder(client, key).await?;
+            }
             let was_stopped = |service: &Service| subjects.iter().any(|subject| mounts(service, subject));
             wait_for_services(client, |service| served.contains(&service.key) && was_stopped(service)).await
         }
@@ -128,6 +132,12 @@ async fn wait_for_services(
     let mut services = query::status(client, StatusQuery::all()).await?.services;
     let should_run = |it: &Service| !it.spec.is_job() && it.deleting_since.is_none() && it.halt().is_none();
     services.retain(|it| is_selected(&it.service) && should_run(&it.service) && it.wanted > 0);
+    let runs_once = |it: &mut ServiceView| it.service.spec.template.restart.when == RestartWhen::Once;
+    for key in services.extract_if(.., runs_once).map(|it| it.service.key) {
+        eprint(&format!(
+            "note: {key} does not start again by itself; if it has stopped, run `wharf restart {key}`\n"
+        ));
+    }
     let targets = services.into_iter().map(|it| WaitTarget::Available { service: it.service.key }).collect();
     for_replicas(client, targets, &Waiting { wait: true, timeout: START }).await
 }

@@ -157,7 +157,9 @@ pub(super) async fn upload(
     // If the file could not be read, that error explains more than the answer to the truncated stream.
     let read = reader.await.or_fail("cannot read the archive")?;
     read.or_cannot("read", path)?;
-    Ok(answer?.into_inner().node_name)
+    let node = answer?.into_inner().node_name;
+    super::await_folder(client, key).await?;
+    Ok(node)
 }
 
 fn send(

@@ -23,6 +23,7 @@ pub(super) async fn change(client: &mut Client, key: &VolumeKey, change: Change)
 pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
     let before = list_again(client, Some(&key.namespace)).await?;
     change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
+    super::await_folder(client, key).await?;
     let listing = list_again(client, Some(&key.namespace)).await?;
     let shown =
         listing.volume(key).ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))?;

@@ -28,7 +28,7 @@ pub async fn list(
     path: &str,
     options: &ListOptions,
 ) -> Result<(), Failure> {
-    let part = v1::VolumePart { path: normalized(path), only_list: true };
+    let part = v1::VolumePart { path: normalized(path), only_list: true, fetch_age_ms: None };
     let mut answer = read(client, from, part).await?;
     let mut bytes = Vec::new();
     while let Some(message) = answer.message().await? {
@@ -86,9 +86,8 @@ pub fn is_same_place(one: &Path, other: &Path) -> bool {
 /// Tells the node of a volume that the project has the files at a path, so that a deploy may replace them with edits.
 pub async fn record_fetch(client: &mut Client, key: &VolumeKey, path: &str, began: Instant) {
     let record = async {
-        // Agents below feature level 24 refuse a path with the age of a fetch.
-        let path = format!("{}\0{}", normalized(path), began.elapsed().as_millis());
-        let part = v1::VolumePart { path, only_list: true };
+        let fetch_age_ms = began.elapsed().as_millis().try_into().ok();
+        let part = v1::VolumePart { path: normalized(path), only_list: true, fetch_age_ms };
         read(client, Files(key, None), part).await?.message().await.map_err(Failure::from)
     };
     if let Err(failure) = record.await {
@@ -102,7 +101,9 @@ pub async fn record_fetch(client: &mut Client, key: &VolumeKey, path: &str, bega
 /// Copies a file or folder into a local folder, which is created if it is missing.
 pub async fn copy(client: &mut Client, from: Files<'_>, path: &str, to: &Path) -> Result<(), Failure> {
     let path = normalized(path);
-    let mut answer = read(client, from, v1::VolumePart { path: path.clone(), only_list: false }).await?;
+    let mut answer =
+        read(client, from, v1::VolumePart { path: path.clone(), only_list: false, fetch_age_ms: None })
+            .await?;
     std::fs::create_dir_all(to).or_cannot("create", to)?;
     // Files get their names only when they are complete.
     let draft = tempfile::Builder::new().prefix(".wharf-cp-").tempdir_in(to).or_cannot("write", to)?;
@@ -130,7 +131,19 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-async fn read(
+/// Waits until the node of a volume can read it. For a folder of a host, that includes the end of a restore.
+pub async fn await_readable(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    let mut list = read(
+        client,
+        Files(key, None),
+        v1::VolumePart { path: String::new(), only_list: true, fetch_age_ms: None },
+    )
+    .await?;
+    while list.message().await?.is_some() {}
+    Ok(())
+}
+
+pub async fn read(
     client: &mut Client,
     from: Files<'_>,
     part: v1::VolumePart,

@@ -33,12 +33,12 @@ const OTHER_FILE_SYSTEM: &str =
 
 /// The reaction to a volume that exists already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Present {
+pub(crate) enum Present {
     Refuse,
     Replace,
 }
 
-pub(super) async fn run(
+pub(crate) async fn run(
     client: &mut Client,
     key: &VolumeKey,
     folder: &Path,

@@ -16,7 +16,7 @@ use proto::v1::{
 use super::{copies::change, get};
 use crate::{
     exit::{Code, Failure},
-    output::{eprint, progress::Progress, say},
+    output::{eprint, progress::Progress, say, warn_of},
     wait::Driver,
 };
 
@@ -54,7 +54,10 @@ pub(super) async fn convert(client: &mut Client, found: VolumeView) -> Result<Co
     }
     let code = start(client, key, Some(found.node.clone()), true).await?;
     if code == Code::Done {
-        say("its services use the volume now, also after later deploys; the folder stays as it was");
+        say("its services use the volume now, also after later deploys");
+        warn_of(&[
+            "the folder is stale from now on: it gets no writes, and scripts that archive it save old data",
+        ]);
     }
     Ok(code)
 }

@@ -43,6 +43,14 @@ impl Deployed {
         Ok(all)
     }
 
+    /// Leaves out these volumes and their users, which the command deletes before it deploys.
+    pub(super) fn without(mut self, volumes: &BTreeSet<Name>) -> Deployed {
+        self.volumes.retain(|found| !volumes.contains(&found.volume.key.name));
+        self.services
+            .retain(|found| !volumes.iter().any(|name| found.service.spec.template.mounts_volume(name)));
+        self
+    }
+
     pub fn view(&self, key: &ServiceKey) -> Option<&ServiceView> {
         self.services.iter().find(|found| found.service.key == *key)
     }

@@ -8,7 +8,7 @@ use std::{
 
 use client::{Client, text::shell_word, volumes::VolumeView};
 use compose::{DataFolder, Translation};
-use model::{Declaration, Mount, Name, Node, Volume};
+use model::{Mount, Name, Node, Volume};
 
 use super::{Mode, deployed::Deployed};
 use crate::manifests::Input;
@@ -57,11 +57,16 @@ pub(super) fn output_notes(project: &Translation) -> impl Iterator<Item = String
         let mut mounts = project.services().flat_map(|it| it.spec.template.mounts());
         mounts.any(|it| matches!(it, Mount::Volume { name, read_only: false, .. } if *name == folder.volume))
     };
-    project.data_folders.iter().filter(is_written).map(|DataFolder { path, volume, .. }| {
+    let has_choice =
+        project.folders.is_none() && project.data_folders.iter().any(|folder| is_written(&folder));
+    let notes = project.data_folders.iter().filter(is_written).map(|DataFolder { path, volume, .. }| {
         let (path, namespace) = (shown(path), &project.namespace);
         let command = format!("wharf volume cp {namespace}/{volume} . FOLDER");
         format!("note: what containers write to {path} stays on their node; `{command}` fetches it")
-    })
+    });
+    let choice =
+        "note: with `x-wharf: {folders: host}`, a project on a host uses its own folders, as under Docker";
+    notes.chain(has_choice.then(|| choice.to_owned()))
 }
 
 /// Returns the names of the volumes with `onWrite` by their namespaces.
@@ -104,6 +109,24 @@ fn has_started_empty(found: &VolumeView, deployed: &Deployed) -> bool {
         && revisions.any(|it| it.created_at <= *created_at && it.template.volumes().contains(&key.name))
 }
 
+/// Returns the volumes that a deploy creates without the data that a local folder has for them.
+pub fn importable<'a>(project: &'a Translation, deployed: &Deployed) -> Vec<(&'a Name, PathBuf)> {
+    let mut all = folders(project, Path::new(DOCKER_VOLUMES));
+    all.retain(|(volume, _)| {
+        deployed.volumes_in(&project.namespace).all(|found| found.volume.key.name != **volume)
+    });
+    all
+}
+
+/// Returns the labels that the users of a volume require of their node.
+pub fn required_labels<'a>(project: &'a Translation, volume: &Name) -> BTreeMap<&'a str, &'a String> {
+    let users = project.services().filter(|service| service.spec.template.mounts_volume(volume));
+    users
+        .flat_map(|service| &service.spec.placement.nodes)
+        .map(|(label, value)| (label.as_str(), value))
+        .collect()
+}
+
 /// Returns the volumes of a project for which a folder has content.
 fn folders<'a>(project: &'a Translation, docker_volumes: &Path) -> Vec<(&'a Name, PathBuf)> {
     let own = project.data_folders.iter().filter(|folder| folder.has_content);
@@ -117,11 +140,9 @@ fn folders<'a>(project: &'a Translation, docker_volumes: &Path) -> Vec<(&'a Name
 
 /// Returns the command that copies a folder into a volume, on a node where its services may run.
 pub fn import_command(project: &Translation, volume: &Name, folder: &str) -> String {
-    let services = project.objects.iter().filter_map(Declaration::as_service);
-    let users = services.filter(|service| service.spec.template.mounts_volume(volume));
-    let required: Vec<_> = users.flat_map(|service| &service.spec.placement.nodes).collect();
-    let node = match required.iter().find(|(label, _)| *label == Node::NAME_LABEL) {
-        Some((_, name)) => format!(" --node {}", shell_word(name)),
+    let required = required_labels(project, volume);
+    let node = match required.get(Node::NAME_LABEL) {
+        Some(name) => format!(" --node {}", shell_word(name)),
         None if required.is_empty() => String::new(),
         None => " --node NODE_OF_ITS_PLACEMENT".to_owned(),
     };
@@ -164,6 +185,9 @@ mod tests {
             objects: Vec::new(),
             warnings: Vec::new(),
             builds: Vec::new(),
+            folders: None,
+            own_folders: Default::default(),
+            home: None,
             data_folders: Vec::new(),
             named_volumes: ["db", "cache", "new"].map(named).to_vec(),
             name: "shop".to_owned(),

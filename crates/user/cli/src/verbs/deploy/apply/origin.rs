@@ -26,13 +26,16 @@ const MAX_UNTRACKED: usize = 10;
 #[serde(default)]
 pub struct Origin {
     pub project: String,
-    service: String,
+    pub(super) service: String,
     /// The name in the files, if it differs, and the `container_name`. Commands without the files show them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_name: Option<String>,
     pub folder: PathBuf,
+    /// With `folders: host`: the project's folder on the host whose files it mounts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) home: Option<PathBuf>,
     /// The path of the Git remote, followed by that of the folder in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     repository: Option<String>,
@@ -64,6 +67,7 @@ impl Origin {
         Origin {
             project: project.name.clone(),
             context: project.context.clone(),
+            home: project.home.clone(),
             service: String::new(),
             written_name: None,
             container_name: None,

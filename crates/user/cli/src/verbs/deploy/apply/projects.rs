@@ -18,7 +18,7 @@ use proto::v1::Reason;
 use super::{
     ANNOTATION, Deployed, Mode, Ownership, checkouts,
     commits::{self, Head},
-    earlier_routes, earlier_volumes, execution, local_data, older_servers,
+    earlier_routes, earlier_volumes, execution, home, local_data, older_servers,
     origin::Origin,
     owners,
     running_mounts::{self, dropped_image_volumes},
@@ -210,9 +210,10 @@ async fn adapt(
     if ownership.is_atomic {
         crate::verbs::deploy::release::require_support(client).await?;
     }
-    let deployed = Deployed::read(client, &input.projects).await?;
+    let deployed = Deployed::read(client, &input.projects).await?.without(&input.moved_volumes);
     let (mut ownership, mut warnings) =
         (Ownership { takes_over: input.may_take_over, ..ownership.clone() }, Vec::new());
+    warnings.extend(home::settle(client, input, &deployed).await?);
     for project in &input.projects {
         let origin = Origin::new(project, input);
         warnings.extend(origin.check(project, input, &deployed)?);

@@ -1,0 +1,119 @@
+//! Finds the containers of other engines, such as Docker, that can write to a folder of this host.
+//!
+//! The mount tables of processes show them without a connection to any engine. The sandboxes of systemd are no
+//! containers: they have the root of the host, and its folders at their usual paths.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use model::{Mount, ReplicaTemplate};
+
+use super::{GuardError, MOUNTS, MountTable, Mounted, real_path};
+use crate::host::Host;
+
+/// The mounts of this host, and those of one process of each foreign mount namespace.
+pub(crate) struct ForeignMounts {
+    host: MountTable,
+    others: Vec<(u32, MountTable)>,
+}
+
+impl Host {
+    pub(crate) fn foreign_mounts(&self) -> io::Result<ForeignMounts> {
+        let mut namespaces: BTreeMap<PathBuf, Vec<u32>> = BTreeMap::new();
+        let processes =
+            fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        // A process can end at any time, and then no longer matters.
+        for pid in processes {
+            if let Ok(namespace) = fs::read_link(format!("/proc/{pid}/ns/mnt")) {
+                namespaces.entry(namespace).or_default().push(pid);
+            }
+        }
+        namespaces.remove(&fs::read_link("/proc/self/ns/mnt")?);
+        namespaces.retain(|_, all| !all.iter().any(|pid| self.runtime.contains(*pid).unwrap_or(false)));
+        let read = |pid: &u32| {
+            Some((*pid, MountTable::parse(&fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?)))
+        };
+        let others = namespaces.values().filter_map(|all| all.iter().find_map(read)).collect();
+        Ok(ForeignMounts { host: MountTable::parse(&fs::read_to_string(MOUNTS)?), others })
+    }
+
+    /// Refuses a start while Docker runs the same service on an exclusive folder. Only an equal target counts, so that a
+    /// container which saves the folder keeps no service down.
+    pub(in crate::host) fn guard_exclusive_folders(
+        &self,
+        template: &ReplicaTemplate,
+    ) -> Result<(), GuardError> {
+        for mount in template.mounts() {
+            let Mount::HostPath { source, target, read_only: false, exclusive: true, .. } = mount else {
+                continue;
+            };
+            let foreign = self.foreign_mounts().map_err(|source| GuardError::Unreadable { source })?;
+            if let Some(process) = foreign.writer(source.as_ref(), Some(target.as_ref())) {
+                return Err(GuardError::ForeignWriter { path: source.into(), process });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ForeignMounts {
+    /// Describes a process with a writable mount of a path or of a part of it, at `target` or else anywhere.
+    pub(crate) fn writer(&self, path: &Path, target: Option<&Path>) -> Option<String> {
+        let pid = self.find(&real_path(path).ok()??, target)?;
+        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        Some(format!("process {pid}, {:?}", name.trim_end()))
+    }
+
+    fn find(&self, path: &Path, target: Option<&Path>) -> Option<u32> {
+        let folder = self.host.subtrees(path).into_iter().next()?;
+        let is_as_on_host = |mounted: &Mounted| {
+            let usual = self.host.subtrees(&mounted.at).into_iter().next();
+            usual.is_some_and(|usual| usual.device == mounted.device && usual.path == mounted.root)
+        };
+        let writes = |table: &MountTable| {
+            let has_host_root =
+                table.0.iter().any(|mounted| mounted.at == Path::new("/") && is_as_on_host(mounted));
+            table.0.iter().any(|mounted| {
+                mounted.is_writable
+                    && mounted.device == folder.device
+                    && mounted.root.starts_with(&folder.path)
+                    && target.is_none_or(|target| mounted.at == target)
+                    && !(has_host_root && is_as_on_host(mounted))
+            })
+        };
+        self.others.iter().find(|(_, table)| writes(table)).map(|(pid, _)| *pid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_containers_that_write_to_the_folder_but_no_readers_and_sandboxes() {
+        const HOST: &str = "1 0 8:1 / / rw";
+        const IMAGE: &str = "1 0 0:50 / / rw";
+        for (root, mount, target, expected) in [
+            (IMAGE, "8:1 /srv/db /data rw", None, true),
+            (IMAGE, "8:1 /srv/db/wal /wal rw", None, true),
+            (IMAGE, "8:1 /srv/db /srv/db rw", None, true),
+            (IMAGE, "8:1 /srv/db /data rw", Some("/data"), true),
+            (IMAGE, "8:1 /srv/db /backup rw", Some("/data"), false),
+            (IMAGE, "8:1 /srv/db /data ro", None, false),
+            (IMAGE, "8:1 /srv /files rw", None, false),
+            (IMAGE, "8:2 /srv/db /data rw", None, false),
+            (HOST, "8:1 /srv/db /srv/db rw", None, false),
+        ] {
+            let others = vec![(7, MountTable::parse(&format!("{root}\n2 1 {mount}")))];
+            let foreign = ForeignMounts { host: MountTable::parse(HOST), others };
+            assert_eq!(
+                foreign.find("/srv/db".as_ref(), target.map(Path::new)).is_some(),
+                expected,
+                "{mount}"
+            );
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Restores into exclusive folders of this host.
+//!
+//! The files arrive in a new copy while the services run. They go into the folder once the leader names that copy as the
+//! current one and the writers have ended. Starts and readers wait for that. The adoption of an earlier copy takes the
+//! same way.
+
+use std::{
+    io,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use model::{CopyId, VolumeKey};
+use volumes::{Error, FolderCopy, LocalVolume};
+
+use super::{copy_locks::Access, copy_name};
+use crate::host::Host;
+
+/// The time for which a reader waits for the leader's order and for the end of the writers, and its interval.
+const PATIENCE: Duration = Duration::from_secs(120);
+const INTERVAL: Duration = Duration::from_millis(200);
+
+impl Host {
+    /// Returns a copy of a host folder whose files are not in that folder.
+    pub(super) fn unfilled_copy(&self, key: &VolumeKey, id: CopyId) -> Result<Option<FolderCopy>, Error> {
+        let copy = FolderCopy(self.volumes.path(&copy_name(key, id)?));
+        Ok((id.is_host_folder() && !copy.is_in_folder()).then_some(copy))
+    }
+
+    /// Returns the complete copies of a volume that stand for a folder.
+    pub(super) fn folder_copies(&self, key: &VolumeKey) -> Result<Vec<(CopyId, FolderCopy)>, Error> {
+        let complete = self.list_copies()?.into_iter().filter(|copy| !copy.is_partial);
+        let own = complete.filter_map(|copy| {
+            let (volume, id) = VolumeKey::of_directory(copy.name.as_str())?;
+            (volume == *key && id.is_host_folder()).then(|| (id, FolderCopy(self.volumes.path(&copy.name))))
+        });
+        Ok(own.collect())
+    }
+
+    /// Returns the directory that gets the restored files.
+    pub(super) fn begin_folder_restore(&self, key: &VolumeKey, new: &FolderCopy) -> Result<PathBuf, Error> {
+        let refusal = |path, source| Error::Io { doing: "restore into", path, source };
+        let Some((_, present)) = self.folder_copies(key)?.pop() else {
+            return Err(refusal(
+                new.0.clone(),
+                io::Error::other("no replica has used the folder yet; deploy first"),
+            ));
+        };
+        let folder = present.folder()?;
+        let foreign = self.foreign_mounts().map_err(|source| refusal(folder.clone(), source))?;
+        if let Some(process) = foreign.writer(&folder, None) {
+            let cause = format!("a container outside of wharf can write to it ({process}); stop that first");
+            return Err(refusal(folder, io::Error::other(cause)));
+        }
+        new.begin_restore(&present)
+    }
+
+    /// Puts the files of a current copy into its folder, unless they are there.
+    pub(crate) fn fill_host_folder(&self, key: &VolumeKey, id: CopyId) -> Result<(), Error> {
+        let Some(copy) = self.unfilled_copy(key, id)? else { return Ok(()) };
+        let (ids, all): (Vec<_>, Vec<_>) = self.folder_copies(key)?.into_iter().unzip();
+        let _locks = ids
+            .iter()
+            .map(|id| self.lock_copy(key, *id, Access::Exclusive))
+            .collect::<Result<Vec<_>, _>>()?;
+        let path = copy.folder()?;
+        if !ids.contains(&id)
+            || self.volume_orders.borrow().current.get(key).is_none_or(|current| current.id != id)
+        {
+            return Err(Error::Unfilled { path });
+        }
+        let writers = self.runtime.running_with(|source, is_writable| {
+            is_writable && source.canonicalize().is_ok_and(|source| source.starts_with(&path))
+        });
+        match writers.is_ok_and(|writers| writers.is_empty()) {
+            true => copy.fill_folder(&all),
+            false => Err(Error::InUse { path }),
+        }
+    }
+
+    /// Opens the folder of a copy, after the end of its restore.
+    pub(super) fn open_folder(&self, key: &VolumeKey, id: CopyId) -> Result<LocalVolume, Error> {
+        let begun = Instant::now();
+        loop {
+            match self.fill_host_folder(key, id) {
+                Ok(()) => return FolderCopy(self.volumes.path(&copy_name(key, id)?)).open(),
+                // Another thread copies the files, and the attempt has waited for its lock.
+                Err(Error::Busy { .. }) => {}
+                Err(Error::InUse { .. } | Error::Unfilled { .. }) if begun.elapsed() < PATIENCE => {
+                    std::thread::sleep(INTERVAL);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

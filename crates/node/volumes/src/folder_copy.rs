@@ -1,0 +1,140 @@
+//! Copies of a volume that stand for a folder of the host, and restores into that folder.
+//!
+//! ```text
+//! COPY/host-folder    a link to the folder, which the deletion of the copy does not follow
+//! COPY/content        the files of this copy, unless they are in the folder
+//! COPY/draft          incomplete files, which become `content` or are being deleted
+//! ```
+//!
+//! Invariant: a copy without `content` has its files in the folder. So the folder is overwritten only when all copies
+//! have `content`, and an interrupted [`FolderCopy::fill_folder`] can be repeated with any of them. The folder itself
+//! stays, because it can be a mount point or somebody's working directory.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use file_tree::removal;
+use rustix::fs::Mode;
+
+use crate::copying::used_bytes;
+use crate::error::{At, Error};
+use crate::local::RECORD;
+use crate::target::Target;
+use crate::tree::Tree;
+use crate::{Copying, LocalVolume, Space, Writers};
+
+const LINK: &str = "host-folder";
+const CONTENT: &str = "content";
+const DRAFT: &str = "draft";
+
+/// The directory of such a copy.
+#[derive(Debug)]
+pub struct FolderCopy(pub PathBuf);
+
+impl FolderCopy {
+    /// Makes a new directory stand for a folder, whose path has no links.
+    pub fn link_to(&self, folder: &Path) -> io::Result<()> {
+        symlink(folder, self.0.join(LINK))
+    }
+
+    /// Changes the link if the folder has another path now.
+    pub fn follow(&self, folder: &Path) -> Result<(), Error> {
+        const NEW_LINK: &str = "new-link";
+        if self.folder()? == folder {
+            return Ok(());
+        }
+        durable_file::remove(&self.0.join(NEW_LINK)).at("remove a link in", &self.0)?;
+        symlink(folder, self.0.join(NEW_LINK)).at("create a link in", &self.0)?;
+        self.rename(NEW_LINK, LINK)
+    }
+
+    pub fn folder(&self) -> Result<PathBuf, Error> {
+        let path = self.0.join(LINK);
+        path.read_link().map_err(|_| Error::Missing { path })
+    }
+
+    /// Whether the folder has the files of this copy.
+    pub fn is_in_folder(&self) -> bool {
+        !self.0.join(CONTENT).exists()
+    }
+
+    /// Opens the folder, if it has the files of this copy.
+    pub fn open(&self) -> Result<LocalVolume, Error> {
+        let path = self.whole_folder()?;
+        if self.is_in_folder() {
+            LocalVolume::open_without_links(&path)
+        } else {
+            Err(Error::Unfilled { path })
+        }
+    }
+
+    fn whole_folder(&self) -> Result<PathBuf, Error> {
+        let path = self.folder()?;
+        if path.is_file() {
+            let source = io::Error::other("it is a single file; mount the folder that contains it");
+            return Err(Error::Io { doing: "copy", path, source });
+        }
+        Ok(path)
+    }
+
+    /// Returns the directory that gets restored files for the folder of `present`.
+    pub fn begin_restore(&self, present: &FolderCopy) -> Result<PathBuf, Error> {
+        let content = self.0.join(CONTENT);
+        fs::create_dir_all(&content).at("create", &content)?;
+        if self.folder().is_err() {
+            self.link_to(&present.whole_folder()?).at("create a link in", &self.0)?;
+        }
+        Ok(content)
+    }
+
+    /// Ends a restore. Fails if [`FolderCopy::fill_folder`] would lack space, for which the services have to stop.
+    pub fn end_restore(&self) -> Result<(), Error> {
+        let (content, folder) = (self.0.join(CONTENT), self.folder()?);
+        removal::remove(Tree::open(&content)?.root(), RECORD.as_bytes()).at("remove a file in", &content)?;
+        drop(open_or_create(&folder)?);
+        let (new, old) = (used_bytes(&content, &content)?, used_bytes(&folder, &folder)?);
+        Space::around(&self.0)?.require(old, 0)?;
+        // The old files free no space if they are saved on the same file system.
+        Space::around(&folder)?.require(new, old.saturating_sub(used_bytes(&folder, &self.0)?))
+    }
+
+    /// Makes the folder equal to this copy. Its earlier files go to those of the other copies that had them there.
+    /// Nothing may write to the folder meanwhile.
+    pub fn fill_folder(&self, others: &[FolderCopy]) -> Result<(), Error> {
+        if self.is_in_folder() {
+            return Ok(());
+        }
+        let folder = open_or_create(&self.folder()?)?;
+        for earlier in others.iter().filter(|other| other.is_in_folder()) {
+            let draft = earlier.0.join(DRAFT);
+            fs::create_dir_all(&draft).at("create", &draft)?;
+            if let Err(error) = Copying::new(&draft)?.pass(&earlier.open()?, Writers::Stopped) {
+                return earlier.remove_draft().and(Err(error));
+            }
+            earlier.rename(DRAFT, CONTENT)?;
+        }
+        Copying::to(Target::of(folder)?)
+            .pass(&LocalVolume::open(&self.0.join(CONTENT))?, Writers::Stopped)?;
+        self.rename(CONTENT, DRAFT)?;
+        self.remove_draft()
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
+        fs::rename(self.0.join(from), self.0.join(to)).at("rename a folder in", &self.0)?;
+        File::open(&self.0).and_then(|directory| directory.sync_all()).at("flush", &self.0)
+    }
+
+    fn remove_draft(&self) -> Result<(), Error> {
+        removal::remove(Tree::open(&self.0)?.root(), DRAFT.as_bytes()).at("remove a folder in", &self.0)
+    }
+}
+
+/// Opens a folder without following links. The reason for a restore may be that somebody has deleted it.
+fn open_or_create(path: &Path) -> Result<Tree, Error> {
+    if let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| !path.exists()) {
+        rustix::fs::mkdirat(open_or_create(parent)?.root(), name, Mode::from(0o755)).at("create", path)?;
+    }
+    Tree::open_without_links(path)
+}

@@ -1,0 +1,59 @@
+//! Restores into a folder of the host.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use volumes::{Error, FolderCopy};
+
+/// Creates the folder `shop/data` with the file `old`. Returns its copy, and a restored one with the file `new`.
+fn copies(top: &Path) -> [FolderCopy; 2] {
+    ["shop/data", "a", "b"].iter().for_each(|name| fs::create_dir_all(top.join(name)).unwrap());
+    fs::write(top.join("shop/data/old"), "1").unwrap();
+    let [present, restored] = ["a", "b"].map(|name| FolderCopy(top.join(name)));
+    present.link_to(&top.join("shop/data")).unwrap();
+    fs::write(restored.begin_restore(&present).unwrap().join("new"), "2").unwrap();
+    restored.end_restore().unwrap();
+    [present, restored]
+}
+
+fn names(folder: &Path) -> Vec<String> {
+    folder.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+#[test]
+fn the_folder_has_exactly_one_copy_and_the_other_one_can_return() {
+    let top = tempfile::tempdir().unwrap();
+    let all = copies(top.path());
+    for (index, file) in [(0, "old"), (1, "new"), (1, "new"), (0, "old"), (1, "new")] {
+        all[index].fill_folder(&all).unwrap();
+        assert_eq!(names(&top.path().join("shop/data")), [file]);
+        assert!(matches!(all[1 - index].open(), Err(Error::Unfilled { .. })));
+    }
+}
+
+#[test]
+fn an_interrupted_filling_does_not_replace_the_saved_files() {
+    let top = tempfile::tempdir().unwrap();
+    let (all, folder) = (copies(top.path()), top.path().join("shop/data"));
+    fs::rename(&folder, top.path().join("a/content")).unwrap();
+    fs::create_dir_all(folder.join("half")).unwrap();
+    for (index, file) in [(1, "new"), (0, "old")] {
+        all[index].fill_folder(&all).unwrap();
+        assert_eq!(names(&folder), [file]);
+    }
+}
+
+#[test]
+fn a_deleted_folder_is_created_but_not_behind_a_link() {
+    let top = tempfile::tempdir().unwrap();
+    let (all, at) = (copies(top.path()), |path| top.path().join(path));
+    fs::remove_dir_all(at("shop")).unwrap();
+    fs::create_dir(at("other")).unwrap();
+    symlink("other", at("shop")).unwrap();
+    assert!(all[1].fill_folder(&all).is_err());
+    assert!(names(&at("other")).is_empty());
+    fs::remove_file(at("shop")).unwrap();
+    all[1].fill_folder(&all).unwrap();
+    assert_eq!(names(&at("shop/data")), ["new"]);
+}

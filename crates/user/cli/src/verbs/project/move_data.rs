@@ -1,0 +1,193 @@
+//! `wharf up --move-data`: puts the data of volumes into the folders of a project with `folders: host`.
+//!
+//! Invariant: a volume is deleted only after its files are durable in the folder, and deploys are refused until then. So
+//! the command can be repeated after any interruption. The earlier files of a folder are renamed, and never merged.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::Write as _,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use client::{
+    Client,
+    volumes::{self, VolumeView},
+};
+use compose::Translation;
+use deploy_planner::home::Choice;
+use model::{ServiceKey, Volume, VolumeKey, volume_names::of_host_path};
+
+use super::{Mode, down, up};
+use crate::{
+    exit::{Failure, OrFail as _},
+    manifests::Input,
+    output::say,
+    verbs::{
+        data::volume::{Data, files, remove_volume},
+        deploy::apply::{Deployed, Ownership, home, local_data::shown},
+    },
+};
+
+struct Move<'a> {
+    from: &'a VolumeView,
+    /// Without links.
+    to: PathBuf,
+    /// The name of the only file in the volume that is wanted, if `to` is a file.
+    file: Option<PathBuf>,
+}
+
+pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> Result<(), Failure> {
+    let deployed = Deployed::read(client, &input.projects).await?;
+    let project = input.projects.first().filter(|project| !project.own_folders.is_empty()).cloned();
+    let project = project.ok_or_else(|| {
+        Failure::new("--move-data needs a project with `x-wharf: {folders: host}` and relative mounts")
+    })?;
+    let moves = plan(client, &project, &deployed, input.may_take_over).await?;
+    if moves.is_empty() {
+        return Ok(());
+    }
+    input.moved_volumes = moves.iter().map(|one| one.from.volume.key.name.clone()).collect();
+    if mode == Mode::DryRun {
+        moves.iter().for_each(|one| {
+            say(format_args!("would put volume {} into {}", one.from.volume.key, shown(&one.to)))
+        });
+        return Ok(());
+    }
+    let services = deployed.services.iter().map(|found| &found.service);
+    let users =
+        services.filter(|it| input.moved_volumes.iter().any(|name| it.spec.template.mounts_volume(name)));
+    let users: BTreeSet<ServiceKey> = users.map(|service| service.key.clone()).collect();
+    if let Some(other) = users.iter().find(|user| !project.declares(user)) {
+        return Err(Failure::new(format!(
+            "{other} uses the data too, but would not be deployed again; nothing was changed"
+        ))
+        .help(format!("select its profile, or run `wharf delete {other}` first")));
+    }
+    up::rehearse(client, input, &Ownership::default()).await?;
+    // Their earlier revisions go too, which would start with new and empty volumes.
+    down::delete_services(client, &project.namespace, &users).await?;
+    for one in moves {
+        let help = "the volume still has its data; repeat the command, or deploy without `folders: host`";
+        one.execute(client).await.map_err(|failure| failure.help(help))?;
+        remove_volume(client, one.from, Data::KeepForADay).await?;
+    }
+    Ok(())
+}
+
+/// Returns the moves, outer folders first, unless one of them is known to fail.
+async fn plan<'a>(
+    client: &mut Client,
+    project: &'a Translation,
+    deployed: &'a Deployed,
+    takes_over: bool,
+) -> Result<Vec<Move<'a>>, Failure> {
+    let choice = home::choose(client, project, deployed, takes_over).await?;
+    let (Choice::New(home) | Choice::Here(home), true) = (choice, rustix::process::geteuid().is_root())
+    else {
+        return Err(Failure::new(
+            "--move-data needs root, in the project's folder on its host; nothing was changed",
+        )
+        .help("with --take-over, the folder of any host becomes that of the project"));
+    };
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let earlier = home::earlier_volumes(project, deployed).map(|(own, from)| Move {
+        from,
+        to: real(&own.path),
+        file: own.path.file_name().filter(|_| from.volume.key.name == own.file_volume).map(PathBuf::from),
+    });
+    let converted =
+        home::volumes_at(project, deployed, &home).filter(|(_, from)| !from.volume.is_host_folder());
+    let mut moves = Vec::from_iter(earlier.chain(converted.map(|(to, from)| Move {
+        from,
+        to: real(to.as_ref()),
+        file: None,
+    })));
+    moves.sort_by(|one, other| one.to.cmp(&other.to));
+    let mut used = volumes::list_again(client, None).await?.volumes;
+    used.retain(|found| found.volume.is_host_folder() && found.node == home.node.as_str());
+    for Move { from, to, .. } in &moves {
+        let key = &from.volume.key;
+        refuse_used(key, to, &used)?;
+        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        if home.folder.starts_with(to)
+            || device(to).is_some_and(|own| Some(own) != to.parent().and_then(device))
+        {
+            let to = shown(to);
+            return Err(Failure::new(format!("{to} is a mount point or contains the project, so it cannot be replaced"))
+                .help(format!(
+                    "mount it with `as: volume`; or run `wharf down`, unpack the archive of `wharf volume backup {key} \
+                     FILE` there with tar, and run `wharf volume rm {key}`"
+                )));
+        }
+        files::await_readable(client, key).await?;
+    }
+    Ok(moves)
+}
+
+/// Refuses to replace a folder that replicas have mounted, as a whole or in part: its data may be the newer one.
+fn refuse_used(from: &VolumeKey, to: &Path, used: &[VolumeView]) -> Result<(), Failure> {
+    let name = of_host_path(&to.to_string_lossy());
+    let is_inside = |other: &&Volume| {
+        other.key.name == name
+            || other.key.name.as_str().starts_with(&format!("{name}--"))
+            || other.exclusive_folder().is_some_and(|path| Path::new(path).starts_with(to))
+    };
+    let Some(Volume { key, .. }) = used.iter().map(|found| &found.volume).find(is_inside) else {
+        return Ok(());
+    };
+    Err(Failure::new(format!("services have used both the volume {from} and {}; nothing was changed", shown(to)))
+        .help(format!("delete those services; then `wharf volume rm {from}` chooses the folder, and `wharf volume rm {key}` the volume")))
+}
+
+impl Move<'_> {
+    async fn execute(&self, client: &mut Client) -> Result<(), Failure> {
+        let (key, to) = (&self.from.volume.key, &self.to);
+        let parent = to.parent().unwrap_or(to);
+        fs::create_dir_all(parent).or_cannot("create", parent)?;
+        let draft =
+            tempfile::Builder::new().prefix(".wharf-move-").tempdir_in(parent).or_cannot("write", parent)?;
+        let unpacked = draft.path().join("files");
+        fs::create_dir(&unpacked).or_cannot("write", parent)?;
+        unpack(client, key, &unpacked).await?;
+        if to.symlink_metadata().is_ok() && fs::remove_dir(to).is_err() {
+            let mut names = (1..).map(|number| PathBuf::from(format!("{}.before-{number}", to.display())));
+            let kept = names.find(|name| name.symlink_metadata().is_err()).unwrap_or_default();
+            fs::rename(to, &kept).or_cannot("rename", to)?;
+            say(format_args!(
+                "the earlier {} is now {}; keep it out of commits and builds",
+                shown(to),
+                shown(&kept)
+            ));
+        }
+        fs::rename(self.file.as_ref().map_or(unpacked.clone(), |name| unpacked.join(name)), to)
+            .or_cannot("write", to)?;
+        rustix::fs::sync();
+        say(format_args!("{} has the data of volume {key}", shown(to)));
+        Ok(())
+    }
+}
+
+/// Uses the tar of the host, which restores all kinds of files with their owners and attributes.
+async fn unpack(client: &mut Client, key: &VolumeKey, folder: &Path) -> Result<(), Failure> {
+    let mut archive = files::read(client, files::Files(key, None), Default::default()).await?;
+    let mut tar = Command::new("tar")
+        .args(["-xpif", "-", "--numeric-owner", "--xattrs", "--xattrs-include=*", "-C"])
+        .arg(folder)
+        .stdin(Stdio::piped())
+        .spawn()
+        .or_fail("cannot start tar")?;
+    let mut pipe = tar.stdin.take().expect("it is piped");
+    let sent = async move {
+        while let Some(message) = archive.message().await? {
+            pipe.write_all(&message.chunk).or_cannot("write", folder)?;
+        }
+        Ok(())
+    };
+    let sent: Result<(), Failure> = sent.await;
+    let status = tar.wait().or_fail("cannot wait for tar")?;
+    sent?;
+    if status.success() { Ok(()) } else { Err(Failure::new(format!("tar cannot unpack volume {key}"))) }
+}

@@ -1,0 +1,123 @@
+//! Projects with `folders: host`, whose relative mounts are the real folders of their host.
+
+use tests::{Hosts, project::Project};
+
+const APP: &str = "
+  app: {<<: *brief, volumes: ['./data:/data', './app.conf:/app.conf']}";
+const SETTING: &str = "echo 'x-wharf: {folders: host}' >>compose.yaml";
+const VOLUME: &str = "shop/host--srv--shop--data";
+
+/// Mounts `./data` as the container of another engine would.
+const FOREIGN: &str = "mkdir -p /data; mkfifo /srv/mounted
+    unshare --mount sh -c 'mount --bind data /data; echo $$ >/srv/mounted; exec sleep 999' >/dev/null 2>&1 &
+    cat /srv/mounted >/srv/foreign; rm /srv/mounted";
+
+fn project(hosts: &Hosts, host: u8) -> Project<'_> {
+    let project = Project::on(hosts.host(host));
+    project.write(APP);
+    project.ok("mkdir data; echo one | tee app.conf >data/a");
+    project
+}
+
+#[test]
+fn the_folders_have_one_owner_and_stay_on_their_host() {
+    let hosts = Hosts::start(3);
+    let (other, home) = (project(&hosts, 1), project(&hosts, 2));
+    home.ok(SETTING);
+    home.ok(FOREIGN);
+    home.says("wharf up -d", 1, &["another engine can write to /srv/shop/data", "docker compose down"]);
+    let grants = r#"hostPaths: [{path: "/srv/shop/app.conf"}, {path: "/srv/shop/data"}]"#;
+    home.says("kill -9 $(cat /srv/foreign); wharf up -d", 0, &["uses /srv/shop/data of node host-2", grants]);
+    assert_eq!(home.ok("wharf exec app -- sh -c 'echo two >/data/a'; cat data/a"), "two\n");
+    home.says("wharf up -d -n staging", 1, &["belongs to namespace shop"]);
+
+    other.ok(&format!("{SETTING}; mkdir /srv/job; cp -r /srv/shop /srv/job"));
+    let from_job = "cd /srv/job/shop; wharf up -d; wharf exec app -- cat /data/a";
+    other.says(from_job, 0, &["/srv/shop on node host-2", "two\n"]);
+    assert_eq!(home.ok("wharf rollout history app | grep -c box:1"), "1\n");
+    home.says("wharf down; wharf up -d -n staging", 1, &["belongs to namespace shop"]);
+    other.says(
+        "cd /srv/job/shop; sed '$d' compose.yaml | wharf up -d -f -",
+        1,
+        &[VOLUME, "may have the data"],
+    );
+    other.says(from_job, 0, &["two\n"]);
+
+    home.ok("wharf compose stop");
+    home.ok(FOREIGN);
+    home.ok("timeout 5 wharf compose start || true");
+    home.wait_for("wharf describe app", "another engine");
+    home.ok("kill -9 $(cat /srv/foreign); wharf down; rm -r data; wharf up -d");
+    assert_eq!(home.ok("wharf exec app -- busybox ls /data"), "");
+
+    for (project, node) in [(&home, "host-2"), (&other, "host-1")] {
+        project.write(&format!("\n  new: {{<<: *brief, volumes: ['/srv/{node}:/data']}}"));
+        project.says(
+            &format!("wharf up -d -n {node}; ls /srv/{node}"),
+            0,
+            &[&format!("/srv/{node} of node {node}")],
+        );
+    }
+}
+
+#[test]
+fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
+    let hosts = Hosts::start(1);
+    let project = project(&hosts, 1);
+    project.says("wharf up -d", 0, &["folders: host"]);
+    project.ok(
+        "wharf exec app -- sh -c 'echo two | tee /app.conf >/data/a; chown -R 70:71 /data; chmod 700 /data'",
+    );
+    project.wait_for("wharf volume ls | grep -c -e dir--data -e file--app", "2");
+    project.ok(SETTING);
+    project.says("wharf up -d --change-mounts", 1, &["in the volume shop/dir--data", "--move-data"]);
+    project.ok("wharf up -d --move-data");
+    assert_eq!(
+        project.ok("cat data/a app.conf data.before-1/a; stat -c '%u:%g %a' data"),
+        "two\ntwo\none\n70:71 700\n"
+    );
+
+    project
+        .ok("mkdir $TMPDIR/backups; wharf backup setup $TMPDIR/backups --key $TMPDIR/key; mv data/a data/b");
+    let earlier = project
+        .ok(&format!("wharf volume describe {VOLUME} | sed -n 's/.*[.]1[.]\\(.*\\), with a link.*/\\1/p'"));
+    project.says(&format!("wharf backup restore {VOLUME} --yes"), 0, &["goes into its folder"]);
+    assert_eq!(project.ok("wharf exec app -- busybox touch /data/c; ls data"), "a\nc\n");
+    project.ok(&format!(
+        "wharf volume backup {VOLUME} /srv/saved; wharf volume adopt {VOLUME} --copy {earlier}"
+    ));
+    assert_eq!(project.ok("ls data"), "b\n");
+
+    project.ok("wharf down; rm -r data");
+    let restore = format!("wharf volume restore {VOLUME} /srv/saved");
+    let as_ci = format!("WHARF_TOKEN=$(wharf token create job --role ci --namespace shop) {restore}");
+    project.says(&as_ci, 1, &["only with a grant to write there"]);
+    assert_eq!(project.ok(&format!("{restore}; ls data")), "a\nc\n");
+
+    project.says(&format!("wharf up -d; wharf volume convert {VOLUME}"), 0, &["stale from now on"]);
+    project.says("wharf up -d; wharf exec app -- busybox rm /data/c", 0, &["/srv/shop/data is stale"]);
+    assert_eq!(
+        project.ok("wharf up -d --move-data >&2; wharf exec app -- busybox touch /data/d; ls data"),
+        "a\nd\n"
+    );
+}
+
+#[test]
+fn a_first_up_on_a_terminal_offers_the_folders_and_then_an_import() {
+    let hosts = Hosts::start(1);
+    let project = project(&hosts, 1);
+    let answer = |answers: &str| format!("printf '%s\\n' {answers} | script -qec 'wharf up -d' /dev/null");
+    project.ok("echo 17 >data/PG_VERSION; cp -r /srv/shop /srv/blog");
+    project.says(
+        &answer("n n n"),
+        1,
+        &["stay on host-1", "git clean", "starts empty", "nothing was changed"],
+    );
+    project.ok(&answer("n y"));
+    assert_eq!(
+        project.ok("wharf exec app -- busybox mv /data/PG_VERSION /data/b; ls data"),
+        "PG_VERSION\na\n"
+    );
+    project.ok(&format!("cd /srv/blog; {}", answer("y")));
+    assert_eq!(project.ok("cd /srv/blog; wharf exec app -- busybox rm /data/PG_VERSION; ls data"), "a\n");
+}
