@@ -121,3 +121,19 @@ fn a_first_up_on_a_terminal_offers_the_folders_and_then_an_import() {
     project.ok(&format!("cd /srv/blog; {}", answer("y")));
     assert_eq!(project.ok("cd /srv/blog; wharf exec app -- busybox rm /data/PG_VERSION; ls data"), "a\n");
 }
+
+#[test]
+fn links_and_renamings_lead_to_no_second_writer_and_no_stale_backup() {
+    let hosts = Hosts::start(1);
+    let project = project(&hosts, 1);
+    project.ok(&format!("{SETTING}; wharf up -d; wharf compose stop"));
+    project.ok("mv data /srv/big; ln -s /srv/big data; touch data/moved; wharf compose start");
+    project.says(&format!("wharf volume files {VOLUME}"), 0, &["moved"]);
+
+    project.ok("cp -a /srv/shop /srv/copy; cd /srv/copy; ! wharf up -d --wait-timeout 3");
+    project.wait_for("wharf describe copy/app", "is also the folder of service shop/app");
+
+    let moved =
+        "wharf down; mkdir /srv/new; mv /srv/shop /srv/new; mkdir -p /srv/shop/data; cd /srv/new/shop";
+    project.says(&format!("{moved}; wharf up -d"), 1, &["no longer in /srv/shop", "--take-over"]);
+}

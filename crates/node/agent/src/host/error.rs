@@ -98,7 +98,8 @@ impl From<Failure> for ActionError {
                 GuardError::WharfFolder { .. }
                 | GuardError::Missing { .. }
                 | GuardError::LeadsOut { .. }
-                | GuardError::ForeignWriter { .. } => ActionError::of_replica(chain(&failure)),
+                | GuardError::ForeignWriter { .. }
+                | GuardError::OtherOwner { .. } => ActionError::of_replica(chain(&failure)),
                 GuardError::Create { .. } => classify(&failure),
                 GuardError::Unreadable { .. } => node_error(&failure),
             },

@@ -39,6 +39,8 @@ pub(super) enum GuardError {
         path.display()
     )]
     ForeignWriter { path: PathBuf, process: String },
+    #[error("{} is also the folder of service {service}; delete that, or use a copy of the folder", path.display())]
+    OtherOwner { path: PathBuf, service: model::ServiceKey },
     #[error("cannot check the host paths")]
     Unreadable { source: io::Error },
 }

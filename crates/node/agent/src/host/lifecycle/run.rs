@@ -147,9 +147,10 @@ impl Host {
         granted_folders::check(&assignment.template, assignment.restriction.as_deref())
             .map_err(|error| classify(&error))?;
         self.guard_host_paths(&assignment.template).map_err(|error| classify(&error))?;
-        self.guard_exclusive_folders(&assignment.template).map_err(|error| classify(&error))?;
+        self.guard_exclusive_folders(assignment).map_err(|error| classify(&error))?;
         host_paths::create(assignment, |container| Some(sandbox.containers.get(container)?.ids()))
             .map_err(|error| classify(&error))?;
+        self.create_folder_copies(assignment)?;
         // Repeated before each start, because a crash of the host can leave empty files.
         self.write_etc(assignment, address, &sandbox.users).map_err(|error| node_error(&error))?;
         Ok(())

@@ -18,7 +18,7 @@ use crate::host::{Host, error::Failure, paths::granted_folders::Confined};
 const MAX_EMPTY_FOLDERS: usize = 100;
 
 impl Host {
-    /// Creates the copies for the pinned paths of a replica, which the guard has checked.
+    /// Creates or updates the copies for the pinned paths of a replica, which the guard has checked.
     pub(in crate::host) fn create_folder_copies(&self, assignment: &Assignment) -> Result<(), Failure> {
         for mount in assignment.template.mounts() {
             // Its container could change the link.

@@ -1,4 +1,4 @@
-//! Finds the containers of other engines, such as Docker, that can write to a folder of this host.
+//! Finds the containers of other engines, such as Docker, and of other namespaces that can write to a folder of this host.
 //!
 //! The mount tables of processes show them without a connection to any engine. The sandboxes of systemd are no
 //! containers: they have the root of the host, and its folders at their usual paths.
@@ -9,7 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{Mount, ReplicaTemplate};
+use agent_core::ContainerId;
+use model::{Assignment, Mount, Name, ServiceKey};
+use runtime::Status;
 
 use super::{GuardError, MOUNTS, MountTable, Mounted, real_path};
 use crate::host::Host;
@@ -33,20 +35,17 @@ impl Host {
         }
         namespaces.remove(&fs::read_link("/proc/self/ns/mnt")?);
         namespaces.retain(|_, all| !all.iter().any(|pid| self.runtime.contains(*pid).unwrap_or(false)));
-        let read = |pid: &u32| {
-            Some((*pid, MountTable::parse(&fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?)))
-        };
-        let others = namespaces.values().filter_map(|all| all.iter().find_map(read)).collect();
+        let others = namespaces
+            .values()
+            .filter_map(|all| all.iter().find_map(|pid| Some((*pid, mounts_of(*pid)?))))
+            .collect();
         Ok(ForeignMounts { host: MountTable::parse(&fs::read_to_string(MOUNTS)?), others })
     }
 
     /// Refuses a start while Docker runs the same service on an exclusive folder. Only an equal target counts, so that a
     /// container which saves the folder keeps no service down.
-    pub(in crate::host) fn guard_exclusive_folders(
-        &self,
-        template: &ReplicaTemplate,
-    ) -> Result<(), GuardError> {
-        for mount in template.mounts() {
+    pub(in crate::host) fn guard_exclusive_folders(&self, assignment: &Assignment) -> Result<(), GuardError> {
+        for mount in assignment.template.mounts() {
             let Mount::HostPath { source, target, read_only: false, exclusive: true, .. } = mount else {
                 continue;
             };
@@ -54,9 +53,35 @@ impl Host {
             if let Some(process) = foreign.writer(source.as_ref(), Some(target.as_ref())) {
                 return Err(GuardError::ForeignWriter { path: source.into(), process });
             }
+            if let Some(service) =
+                self.other_owner(&assignment.service.namespace, foreign.host, source.as_ref())
+            {
+                return Err(GuardError::OtherOwner { path: source.into(), service });
+            }
         }
         Ok(())
     }
+
+    /// Returns a running service of another namespace that has a path as its exclusive folder. Servers compare only
+    /// the texts of paths, which differ behind a link and after a renaming.
+    fn other_owner(&self, namespace: &Name, host: MountTable, path: &Path) -> Option<ServiceKey> {
+        let path = real_path(path).ok()??;
+        let mut mounts = ForeignMounts { host, others: Vec::new() };
+        self.runtime.list().ok()?.into_iter().find_map(|found| {
+            let Status::Running { pid } = found.status else { return None };
+            let id: ContainerId = found.id.as_str().parse().ok()?;
+            let other = self.sandbox(id.replica).filter(|other| other.service.namespace != *namespace)?;
+            let mut owned = other.template.mounts().filter(|mount| mount.is_exclusive_folder()).peekable();
+            let pid = owned.peek().and(u32::try_from(pid).ok())?;
+            mounts.others = vec![(pid, mounts_of(pid)?)];
+            owned.find_map(|mount| mounts.find(&path, Some(mount.target().as_ref())))?;
+            Some(other.service.clone())
+        })
+    }
+}
+
+fn mounts_of(pid: u32) -> Option<MountTable> {
+    Some(MountTable::parse(&fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?))
 }
 
 impl ForeignMounts {

@@ -60,12 +60,18 @@ pub async fn choose(
     let deployed = deployed_home(project, deployed);
     Ok(home::choose(Facts {
         here: this_node(client).await?.map(|node| Home { node, folder }),
-        is_missing_here: deployed
-            .as_ref()
-            .is_some_and(|home| home.folder.try_exists().is_ok_and(|exists| !exists)),
+        is_missing_here: deployed.as_ref().is_some_and(|home| is_abandoned(&home.folder)),
         deployed,
         takes_over,
     }))
+}
+
+/// Whether a project has left a folder. A restart creates the mounted folders again, but no file beside them.
+fn is_abandoned(folder: &Path) -> bool {
+    match folder.read_dir() {
+        Ok(entries) => entries.flatten().all(|entry| entry.path().is_dir()),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
 }
 
 /// Returns the home that the services or, after `down`, their volumes record. It ends with the last of these volumes.
@@ -117,14 +123,15 @@ fn accept(choice: Choice, project: &Translation, deployed: &Deployed) -> Result<
         }
         Choice::Elsewhere(home) => {
             note(format!(
-                "the services mount the files in {} on node {}, not those of this folder",
+                "the services mount the files in {} on node {}, not those of this folder; after a move of the \
+                 project, run `wharf down` and `wharf up --take-over`",
                 home.folder.display(),
                 home.node
             ));
             Ok(home)
         }
         Choice::Gone(home) => {
-            let message = format!("the project's folder {} no longer exists; nothing was changed", home.folder.display());
+            let message = format!("the project is no longer in {}; nothing was changed", home.folder.display());
             Err(Failure::new(one_line(&message))
                 .help("if you have moved it here with its data, run `wharf down` and `wharf up --take-over`"))
         }
