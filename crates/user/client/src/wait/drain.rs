@@ -104,7 +104,7 @@ fn without_a_node(found: &ServiceView) -> Option<String> {
         }
         let WaitingOn::Placement { reason, .. } = on else { return None };
         if !reason.volumes.is_empty() && reason.cordoned > 0 {
-            return Some(format!("{key}: {text}; a drain with --move-volumes moves all volumes"));
+            return Some(format!("{key}: {text}; --move-volumes moves all but the folders of the host"));
         }
         let advice = "; it stays until you add a node; `wharf node drain --deadline` stops it without a replacement, \
                       which can cost a quorum";
