@@ -547,6 +547,7 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
         prop_oneof![(4_096u64..(64 << 40)).prop_map(Bytes), Just(Mount::UNLIMITED_TMPFS)]
             .prop_map(|size| Mount::Tmpfs { target: String::new(), size }),
         (path, any::<bool>(), any::<bool>()).prop_map(|(source, read_only, create)| Mount::HostPath {
+            exclusive: false,
             source,
             target: String::new(),
             read_only,
