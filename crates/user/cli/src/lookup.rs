@@ -20,7 +20,6 @@ use crate::{
     },
     exit::Failure,
     output::eprint,
-    verbs::deploy::apply::origin::Origin,
 };
 
 /// The time after which a name is taken as it is, so that a command does not wait twice for a cluster without a leader.
@@ -49,8 +48,8 @@ async fn service_of_container(client: &mut Client, key: &ServiceKey) -> Option<N
 
 /// Returns the `container_name` of a service from a Compose file, spelled like the names of services.
 pub fn container_name(service: &Service) -> Option<Name> {
-    let origin = Origin::of(service).filter(|_| service.run_of().is_none())?;
-    compose::service_name(&origin.container_name?)
+    let origin = service.annotations.get(model::Volume::ORIGIN).filter(|_| service.run_of().is_none())?;
+    compose::service_name(serde_json::from_str::<serde_json::Value>(origin).ok()?["container_name"].as_str()?)
 }
 
 /// Decides which service `deploy/web` is: `web` in the namespace `deploy` if it exists, or else the service that kubectl
