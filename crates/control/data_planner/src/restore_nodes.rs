@@ -72,6 +72,10 @@ pub(crate) fn choose(
             held.any(|(copy, _)| copy.id == restore.copy_on(node))
         })
     };
+    let companions = Vec::from_iter(group.users.iter().flat_map(|user| state.companions(user.service)));
+    let is_of_companion = |key: &&VolumeKey| {
+        state.mounting_services(key).any(|user| companions.iter().any(|other| other.key == user.key))
+    };
     // No replica shows the scheduler where other restored data will be used, so the volumes themselves are spread.
     nodes.sort_by_cached_key(|node| {
         let stored = state.volumes().iter().filter(|it| it.current.node == *node).map(|it| &it.key);
@@ -82,7 +86,7 @@ pub(crate) fn choose(
         let is_sibling = |key: &&VolumeKey| {
             group.volumes.iter().any(|own| (&own.namespace, &own.name) == (&key.namespace, &key.name))
         };
-        (!has_begun(*node), there.iter().any(is_sibling), there.len())
+        (!has_begun(*node), there.iter().any(is_sibling), !there.iter().any(is_of_companion), there.len())
     });
     // After a failure, the next node tries. A node that has a part of the data gets more attempts.
     let attempts = if nodes.iter().copied().any(has_begun) { 5 } else { 1 };

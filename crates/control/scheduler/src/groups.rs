@@ -1,4 +1,4 @@
-//! Chooses the node for new shared volumes.
+//! Chooses the node for new shared volumes, and for those of [companions](State::companions).
 //!
 //! The first replica creates a volume, and all other users of its group have to follow. So its node is chosen for all of
 //! them: for their placement rules first, and then for their resources. If a part of the group has data already, its node
@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{BoundVolume, Mode, NodeId, ReplicaTemplate, Slot, VolumeKey};
+use model::{BoundVolume, Mode, NodeId, ReplicaTemplate, ServiceKey, Slot, VolumeKey};
 use store::{State, VolumeGroup};
 
 use crate::{
@@ -30,6 +30,7 @@ pub struct NewGroup {
     pub(crate) excluded: BTreeMap<NodeId, String>,
     /// The nodes with other shared volumes of the namespace. A later service may connect them to this group.
     neighbours: BTreeSet<NodeId>,
+    companions: Vec<ServiceKey>,
 }
 
 /// The drawbacks of a node for a new group, the most important first.
@@ -38,6 +39,7 @@ pub(crate) struct Drawbacks {
     refuses_a_user: bool,
     lacks_room: bool,
     disk: model::DiskRoom,
+    lacks_companions: bool,
     is_apart: bool,
 }
 
@@ -49,6 +51,7 @@ impl NewGroup {
             refuses_a_user: !filters.iter_mut().all(|(user, filter)| filter.admits(user, node)),
             lacks_room: self.wants.less(node.free()) != Amount::NOTHING,
             disk: node.disk,
+            lacks_companions: !self.companions.iter().any(|service| node.has_replica_of(service)),
             is_apart: !self.neighbours.contains(&node.id),
         };
         nodes.iter().map(of_node).collect()
@@ -72,16 +75,21 @@ enum Place {
 pub(crate) struct Groups(BTreeMap<VolumeKey, Place>);
 
 impl Groups {
-    /// Ties a replica whose volumes have no data to the other users of its shared volumes.
+    /// Ties a replica whose volumes have no data to the other users of its shared volumes, and draws it to its companions.
     pub(crate) fn join(
         &mut self,
         inputs: &Inputs<'_>,
         pending: Pending,
         template: &ReplicaTemplate,
     ) -> Pending {
-        let Some(name) = template.shared_volumes().next().filter(|_| pending.volumes.is_empty()) else {
+        if !pending.volumes.is_empty() {
             return pending;
+        }
+        let has_companions = |_: &&model::Name| {
+            inputs.state.service(&pending.service).is_some_and(|it| !inputs.state.companions(it).is_empty())
         };
+        let own = || template.own_volumes().next().filter(has_companions);
+        let Some(name) = template.shared_volumes().next().or_else(own) else { return pending };
         let volume = template.volume_key(&pending.service, pending.slot, name);
         match self.0.entry(volume).or_insert_with_key(|volume| place_of(inputs, volume)).clone() {
             Place::Bound(node, volume) => Pending { volumes: vec![(node, volume)], ..pending },
@@ -110,9 +118,12 @@ fn place_of(inputs: &Inputs<'_>, volume: &VolumeKey) -> Place {
         wants = wants.plus(next.wants.times(count.into()));
         users.push(Pending { wants: Amount::NOTHING, ..next });
     }
+    let companions = group.users.iter().flat_map(|user| state.companions(user.service));
+    let is_shared = group.users.iter().any(|user| user.slot.is_none());
     Place::New(Arc::new(NewGroup {
         volume: group.volumes.first().unwrap_or(volume).clone(),
-        excluded: excluded(inputs, &users),
+        excluded: if is_shared { excluded(inputs, &users) } else { BTreeMap::new() },
+        companions: companions.map(|service| service.key.clone()).collect(),
         neighbours: neighbours(state, volume),
         users,
         wants,

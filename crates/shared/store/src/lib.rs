@@ -14,6 +14,7 @@ mod apply;
 mod backups;
 mod built_images;
 pub mod command;
+mod companions;
 mod exposure;
 mod grants;
 mod image_holders;
