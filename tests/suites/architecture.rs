@@ -365,6 +365,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "event_loop/worker.rs",
     "control/containers/exec.rs",
     "control/queries/history.rs",
+    "control/queries/host_loss.rs",
     "control/containers/logs/sources.rs",
     "control/deploys/namespaces.rs",
     "control/queries/overview.rs",

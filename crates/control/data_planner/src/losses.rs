@@ -2,18 +2,19 @@
 //!
 //! A member begins empty on another node, which loses nothing while all others are ready. Any other service returns to its
 //! last backup, which loses writes. So it has to ask for that, and its replica must have stopped at the end of its lease.
+//! With `failover`, the backup must also be recent.
 
 use model::{
-    BackupSubject, Millis, Node, NodeId, OnPartition, Replica, Scheduling, ServiceKey, Settings, Slot,
-    Timestamp, Volume, VolumeKey,
+    BackupSubject, Millis, Node, NodeId, Replica, Scheduling, ServiceKey, Slot, Timestamp, Volume, VolumeKey,
+    waiting::roughly,
 };
-use store::ReportedCopies;
+use store::{ReportedCopies, State};
 
-use crate::{Recovery, members::ready_members};
+use crate::{Now, Recovery, members::ready_members};
 
 #[derive(Clone, Debug)]
 pub enum Remedy<'a> {
-    /// The member begins empty on this node.
+    /// The member, or a group of volumes that are excluded from backups, begins empty on this node.
     Empty(NodeId),
     Restore(Recovery<'a>),
 }
@@ -35,11 +36,15 @@ pub enum Obstacle {
     NoNode(String),
     #[error("{0} has no backup")]
     NoBackup(VolumeKey),
+    #[error("the last backup of {volume} lacks the writes of {}, and `maxBackupAge` allows {limit}", roughly(*.age))]
+    OldBackup { volume: VolumeKey, age: Millis, limit: Millis },
     #[error("{0} is a folder of its host")]
     HostFolder(VolumeKey),
-    #[error("{0} uses the same volumes, and has no `recoverAfter`")]
+    #[error("{0} uses the same volumes, and has neither `failover` nor `recoverAfter`")]
     Waits(ServiceKey),
-    #[error("a replica of {0} may still write to it, because it runs without `onPartition: stop`")]
+    #[error(
+        "a replica of {0} may still write to it, because it runs without `failover` or `onPartition: stop`"
+    )]
     Unfenced(ServiceKey),
     #[error("a node has newer data of {0} than the cluster knows")]
     NewerData(VolumeKey),
@@ -48,8 +53,8 @@ pub enum Obstacle {
 }
 
 /// Returns the time from which a volume is replaced. `None` if its node is up, or if its users wait for that node.
-pub fn due_at(ReportedCopies { state, observed }: ReportedCopies<'_>, volume: &Volume) -> Option<Timestamp> {
-    let node = volume.current.node;
+pub fn due_at(cluster: ReportedCopies<'_>, volume: &Volume) -> Option<Timestamp> {
+    let (state, node) = (cluster.state, volume.current.node);
     let is_drained = |node: &Node| matches!(node.scheduling, Scheduling::Draining { .. });
     let down_since = match state.node(node) {
         // Somebody is working on this host, and has not chosen to lose writes for that.
@@ -58,25 +63,47 @@ pub fn due_at(ReportedCopies { state, observed }: ReportedCopies<'_>, volume: &V
         None => None,
     };
     state.slot_users(&volume.key).next()?;
-    let after: Millis = state
-        .volume_group([&volume.key])
-        .users
-        .iter()
-        .filter_map(|it| it.service.spec.recover_after())
-        .max()?;
+    let group = state.volume_group([&volume.key]);
+    let after = group.users.iter().filter_map(|it| it.service.spec.recover_after()).max()?;
     // The removal of a node confirms that nothing runs there.
     let Some(down_since) = down_since else { return Some(Timestamp(0)) };
+    // A later revision can have a shorter lease than the replicas on the node.
+    let writers = cluster.writers(&group.volumes).into_iter();
+    let extension = writers.filter_map(|writer| state.template_of(writer)?.lease_extension()).max();
     let lease_end =
-        observed.unreachable_since(node)? + state.settings().longest_lease + Settings::LEASE_MARGIN;
+        state.settings().lease_end(cluster.observed.unreachable_since(node)?, extension.unwrap_or_default());
     Some((down_since + after).max(lease_end))
 }
 
 /// Returns the replacement for a volume on a lost node, and for the others that its replicas need.
-pub fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume) -> Result<Remedy<'a>, Obstacle> {
-    match cluster.state.membership(&volume.key) {
-        Some(_) => node_for_empty(cluster, &volume.key).map(Remedy::Empty),
-        None => last_backups(cluster, volume).map(Remedy::Restore),
+/// For a node that is up, it is the one that a loss at this moment would have.
+pub fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Result<Remedy<'a>, Obstacle> {
+    let (state, key) = (cluster.state, &volume.key);
+    if state.membership(key).is_some() {
+        return node_for_empty(cluster, key).map(Remedy::Empty);
     }
+    let recovery = last_backups(cluster, volume, now)?;
+    if !recovery.0.is_empty() {
+        Ok(Remedy::Restore(recovery))
+    } else if state.failover_of(key).is_some() {
+        other_node(cluster, volume).map(Remedy::Empty)
+    } else {
+        Err(Obstacle::NoBackup(key.clone()))
+    }
+}
+
+/// Returns the time between the last backup of a volume and the last contact with its node.
+pub fn backup_age(state: &State, volume: &Volume, now: Now) -> Option<Millis> {
+    let record = state.backups().of_volume(&state.backed_up_as(&volume.key))?;
+    let verified_at = record.last.as_ref()?.at;
+    let node = volume.current.node;
+    let silence = match state.node(node) {
+        Some(known) => {
+            known.down_since.map(|down| now.cluster.since(down) + state.settings().node_lost_after)
+        }
+        None => state.node_removed_at(node).map(|removed| now.cluster.since(removed)),
+    };
+    Some(now.wall.since(verified_at + silence.unwrap_or_default()))
 }
 
 /// Returns the node on which the member with a volume may begin empty now: its own one, if that can take it.
@@ -98,19 +125,28 @@ pub fn node_for_empty(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<No
     if is_open && scheduler::unfit(state, observed, &group, present).is_none() {
         return Ok(present);
     }
-    scheduler::place_elsewhere(state, observed, &group, |node| node != present)
+    other_node(cluster, volume)
+}
+
+/// Returns another node that can take a volume with its group.
+pub fn other_node(
+    ReportedCopies { state, observed }: ReportedCopies<'_>,
+    volume: &Volume,
+) -> Result<NodeId, Obstacle> {
+    let group = state.volume_group([&volume.key]);
+    scheduler::place_elsewhere(state, observed, &group, |node| node != volume.current.node)
         .map_err(|unfit| Obstacle::NoNode(unfit.explain(ToString::to_string)))
 }
 
-fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume) -> Result<Recovery<'a>, Obstacle> {
+/// The result is empty if all volumes of the group are excluded from backups.
+fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume, now: Now) -> Result<Recovery<'a>, Obstacle> {
     let (state, node) = (cluster.state, lost.current.node);
     let group = state.volume_group([&lost.key]);
     let mut services = group.users.iter().map(|user| user.service).filter(|service| !service.spec.is_job());
     if let Some(service) = services.find(|service| service.spec.recover_after().is_none()) {
         return Err(Obstacle::Waits(service.key.clone()));
     }
-    let is_fenced =
-        |replica: &Replica| state.template_of(replica).is_some_and(|it| it.on_partition == OnPartition::Stop);
+    let is_fenced = |replica: &Replica| state.template_of(replica).is_some_and(|it| it.is_fenced());
     if let Some(writer) = cluster.writers(&group.volumes).into_iter().find(|writer| !is_fenced(writer)) {
         return Err(Obstacle::Unfenced(writer.service.clone()));
     }
@@ -130,10 +166,16 @@ fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume) -> Result<Recove
         } else if state.is_backed_up(key) {
             let last =
                 record.and_then(|it| it.last.as_ref()).ok_or_else(|| Obstacle::NoBackup(key.clone()))?;
+            let limit = state.failover_of(key).map(|failover| failover.max_backup_age);
+            if let Some((age, limit)) =
+                backup_age(state, volume, now).zip(limit).filter(|(age, limit)| age > limit)
+            {
+                return Err(Obstacle::OldBackup { volume: key.clone(), age, limit });
+            }
             recovery.0.insert(subject.clone(), (subject, Some(last)));
         }
     }
-    if recovery.0.is_empty() { Err(Obstacle::NoBackup(lost.key.clone())) } else { Ok(recovery) }
+    Ok(recovery)
 }
 
 fn check_at_rest(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), Obstacle> {

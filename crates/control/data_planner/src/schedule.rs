@@ -14,7 +14,7 @@ const FIRST_AFTER: Millis = Millis::from_secs(600);
 const CLOCK_SKEW: Millis = Millis::from_secs(300);
 
 /// Two readings of one moment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
     pub cluster: Timestamp,
     /// The time of day.
@@ -79,7 +79,11 @@ fn scheduled_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Time
 fn next_after(state: &State, subject: &BackupSubject, last: Timestamp) -> Option<Timestamp> {
     match subject {
         BackupSubject::Volume(key) => {
-            schedules(state, key).iter().filter_map(|it| it.timetable().ok()?.after(last).next()).min()
+            // Multiples of the interval, so that the volumes of a project are due together.
+            let interval = state.failover_of(key).map(|failover| failover.backup_interval().0.max(1));
+            let frequent = interval.map(|interval| Timestamp((last.0 / interval + 1) * interval));
+            let all = schedules(state, key);
+            all.iter().filter_map(|it| it.timetable().ok()?.after(last).next()).chain(frequent).min()
         }
         BackupSubject::Image(_) => None,
         BackupSubject::Prune => {

@@ -124,6 +124,10 @@ impl<C: Codec> Manager<C> {
         if let Some(settings) = state.settings_of(&service.namespace) {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
+        // The setting of a project must neither replace nor fence its other services.
+        if spec.template.failover.is_some() && !spec.can_fail_over() {
+            spec.template.failover = None;
+        }
         self.adapt_to_older_agents(&mut spec, running)?;
         if self.postpones_domain_name(&service, &spec.template) {
             spec.template.domain_name = None;

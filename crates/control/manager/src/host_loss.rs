@@ -9,9 +9,10 @@ use std::{
     net::SocketAddr,
 };
 
+use data_planner::{Now, losses};
 use model::{
-    Member, MemberId, MemberPart, Millis, Name, NodeId, Route, ServiceKey, Timestamp, Volume,
-    listing::first_few, waiting::roughly,
+    Member, MemberId, MemberPart, Millis, Name, NodeId, Route, ServiceKey, Volume, listing::first_few,
+    waiting::roughly,
 };
 use store::State;
 
@@ -29,8 +30,7 @@ pub struct Host {
 /// The knowledge of the leader that is not in its view.
 #[derive(Debug, Default)]
 pub struct Facts {
-    /// The time of day.
-    pub wall: Timestamp,
+    pub now: Now,
     /// The servers that do not answer.
     pub silent: BTreeSet<MemberId>,
 }
@@ -97,7 +97,7 @@ pub fn hosts(state: &State) -> Vec<Host> {
 pub fn costs(view: &View, facts: &Facts, host: &Host) -> Vec<Cost> {
     let state = &view.state;
     let quorum = quorum(view, facts, host);
-    let loss = Loss::new(view, host.node, quorum.is_none());
+    let loss = Loss::new(view, host.node, quorum.is_none(), facts.now);
     let outages = loss.outages();
     let mut costs = Vec::from_iter(state.routes().filter_map(|(key, route)| {
         let asked = route.forward_auth.as_ref().map(|auth| auth.key(&key.namespace));
@@ -112,7 +112,7 @@ pub fn costs(view: &View, facts: &Facts, host: &Host) -> Vec<Cost> {
     }));
     costs.extend(outages.iter().filter(|(key, _)| loss.is_expected(key)).map(|(key, it)| it.of_service(key)));
     let volumes = state.volumes().iter().filter(|volume| Some(volume.current.node) == host.node);
-    costs.extend(volumes.filter(|it| !loss.is_replicated(&it.key)).map(|it| data(state, it, facts.wall)));
+    costs.extend(volumes.filter(|it| !loss.is_replicated(&it.key)).map(|it| data(state, it, facts.now)));
     costs.extend(loss.missing_room(&outages).chain(quorum));
     costs.extend(host.node.into_iter().flat_map(|node| images(view, node)));
     costs.extend(host.node.and_then(|node| foreign_records(state, node)));
@@ -155,14 +155,16 @@ fn foreign_records(state: &State, node: NodeId) -> Option<Cost> {
     (!names.is_empty()).then(|| Cost::new("dns-not-kept", Weight::Note, "", text, remedy))
 }
 
-fn data(state: &State, volume: &Volume, wall: Timestamp) -> Cost {
+fn data(state: &State, volume: &Volume, now: Now) -> Cost {
     let key = &volume.key;
     let saved = &state.backed_up_as(key);
-    let last = state.backups().of_volume(saved).and_then(|record| record.last.as_ref());
-    let backup_age = last.map(|backup| wall.since(backup.at));
+    let backup_age = losses::backup_age(state, volume, now);
     let (weight, lost, remedy) = match backup_age {
         _ if !state.is_backed_up(saved) => {
             (Weight::Note, "all its data, which is excluded from backups".to_owned(), "")
+        }
+        Some(age) if state.failover_of(key).is_some_and(|failover| age <= failover.max_backup_age) => {
+            (Weight::Note, format!("the changes since its last backup, {} ago", roughly(age)), "")
         }
         Some(age) => (
             Weight::Warning,

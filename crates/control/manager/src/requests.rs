@@ -14,7 +14,7 @@ use store::{Apply, Command, PushChange, Rejected, State, Step, TrustChange};
 
 use crate::{
     Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, ReplicaMove, Reply, Request,
-    RequestError, RequestId, RunError, VolumeError, applies, limits,
+    RequestError, RequestId, RunError, VolumeError, applies, failover, limits,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
@@ -300,7 +300,7 @@ impl<C: Codec> Manager<C> {
         declarations: Vec<Declaration>,
     ) -> Result<Vec<ObjectChange>, RequestError> {
         let (mut changes, mut value_sets, mut services) = (Vec::new(), Vec::new(), Vec::new());
-        for declaration in declarations {
+        for declaration in failover::with_defaults(self.proposed_state(), declarations) {
             match declaration {
                 Declaration::Namespace(namespace) => changes.push(self.namespace_change(now, namespace)),
                 Declaration::ValueSet(set) => value_sets.push(set),
@@ -439,7 +439,7 @@ fn applied_service(
         .collect();
     let notes = located.notes.iter().filter(|(key, _)| *key == service).map(|(_, text)| text.clone());
     Applied::Service(AppliedService {
-        notes: notes.collect(),
+        notes: notes.chain(failover::note(previous.as_deref(), current.as_deref())).collect(),
         service,
         outcome,
         generation,

@@ -11,15 +11,15 @@
 //! is never told to stop, so it still runs when the node returns after a long time. See also `failback`.
 //!
 //! Each service sets the delay between the decision that a node is down and the replacement of its replicas. Replicas
-//! with `onPartition: stop` are also not replaced before the end of the lease that their node may hold. That end is
+//! with `onPartition: stop` or `failover` are also not replaced before the end of their node's lease. That end is
 //! calculated from the last message that *this* leader received from the node, or from the start of its term: clocks of
 //! two machines are never compared. The node has stopped the replica by then, so it is given up for good.
 
 use std::collections::BTreeSet;
 
 use model::{
-    Desired, Millis, NodeId, OnPartition, Replica, ReplicaId, Scheduling, Service, Settings, StopReason,
-    Timestamp, TransferPurpose,
+    Desired, NodeId, OnPartition, Replica, ReplicaId, Scheduling, Service, StopReason, Timestamp,
+    TransferPurpose,
 };
 use store::{Observations, ReportedCopies, State};
 
@@ -91,15 +91,16 @@ impl Eviction {
         {
             let replace_at = down_since + service.spec.node_loss.replace_after;
             let revision = state.revision(&service.key, replica.revision);
-            return match revision.map(|revision| revision.template.on_partition) {
-                Some(OnPartition::Stop) => {
-                    let longest = state.settings().longest_lease;
-                    after_lease_end(id, replace_at, silent_since, longest, now)
+            // The lease of a failover protects volumes, and those with `onWrite` may not exist.
+            let fenced = revision.map(|revision| &revision.template).filter(|template| {
+                template.on_partition == OnPartition::Stop || !state.volume_uses(replica).is_empty()
+            });
+            return match fenced.and_then(|template| template.lease_extension()) {
+                Some(extension) => {
+                    after_lease_end(id, replace_at, state.settings().lease_end(silent_since, extension), now)
                 }
-                Some(OnPartition::Continue) | None if replace_at <= now => Eviction::NodeLost { node: id },
-                Some(OnPartition::Continue) | None => {
-                    Eviction::Pending { until: replace_at, awaited: Awaited::NodeReturn }
-                }
+                None if replace_at <= now => Eviction::NodeLost { node: id },
+                None => Eviction::Pending { until: replace_at, awaited: Awaited::NodeReturn },
             };
         }
         match node.scheduling {
@@ -199,15 +200,8 @@ fn must_release_volumes(state: &State, replica: &Replica) -> bool {
         || state.has_other_copy(replica, |volume| state.volumes().next_copy(volume).map(|copy| copy.id))
 }
 
-/// The eviction of a replica with `onPartition: stop`, whose node may hold a lease of at most `longest_lease`.
-fn after_lease_end(
-    node: NodeId,
-    replace_at: Timestamp,
-    silent_since: Timestamp,
-    longest_lease: Millis,
-    now: Timestamp,
-) -> Eviction {
-    let lease_end = silent_since + longest_lease + Settings::LEASE_MARGIN;
+/// The eviction of a replica that runs only under a lease.
+fn after_lease_end(node: NodeId, replace_at: Timestamp, lease_end: Timestamp, now: Timestamp) -> Eviction {
     match (replace_at.max(lease_end), lease_end > replace_at) {
         (until, _) if until <= now => Eviction::LeaseExpired { node },
         (until, true) => Eviction::Pending { until, awaited: Awaited::LeaseEnd },

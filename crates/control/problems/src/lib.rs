@@ -88,7 +88,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
     all.extend(
         backups::problems(view, data_planner::Now { cluster: now, wall })
             .into_iter()
-            .chain(losses::problems(view, now))
+            .chain(losses::problems(view, data_planner::Now { cluster: now, wall }))
             .chain(backups::outdated_services(view))
             .chain(dns::problems(&view.state))
             .chain(backups::lost_scripts(view)),

@@ -1,14 +1,18 @@
-//! The problems of volumes on lost nodes: those that cannot be recovered, and those that have returned to a backup.
+//! The problems of volumes on lost nodes: those that cannot or could not be recovered, and those that have returned to
+//! a backup.
 
-use data_planner::losses::{due_at, remedy};
+use data_planner::{
+    Now,
+    losses::{Obstacle, due_at, remedy},
+};
 use manager::View;
-use model::{Problem, ProblemKind, Severity, Subject, Timestamp, Volume, schedule::utc};
+use model::{Problem, ProblemKind, RolloutPhase, Severity, Subject, Volume, schedule::utc};
 use store::ReportedCopies;
 
-pub(super) fn problems(view: &View, now: Timestamp) -> impl Iterator<Item = Problem> {
+pub(super) fn problems(view: &View, now: Now) -> impl Iterator<Item = Problem> {
     view.state.volumes().iter().filter_map(move |volume| {
-        let (key, reason) =
-            (&volume.key, unrecovered(view, volume, now).or_else(|| recovered(view, volume))?);
+        let reason = unrecovered(view, volume, now).or_else(|| unprotected(view, volume, now));
+        let (key, reason) = (&volume.key, reason.or_else(|| recovered(view, volume))?);
         let affected = view.state.mounting_services(key).map(|service| service.key.clone()).collect();
         let (subject, command) = (Subject::Volume(key.clone()), format!("wharf volume describe {key}"));
         Some(Problem {
@@ -18,9 +22,9 @@ pub(super) fn problems(view: &View, now: Timestamp) -> impl Iterator<Item = Prob
     })
 }
 
-fn unrecovered(view: &View, volume: &Volume, now: Timestamp) -> Option<String> {
+fn unrecovered(view: &View, volume: &Volume, now: Now) -> Option<String> {
     let (cluster, key) = (ReportedCopies { state: &view.state, observed: &view.observed }, &volume.key);
-    due_at(cluster, volume).filter(|due| *due <= now)?;
+    due_at(cluster, volume).filter(|due| *due <= now.cluster)?;
     let node = view.state.node_name(volume.current.node);
     if let Some(restore) = view.state.backups().restore(&model::BackupSubject::Volume(key.clone())) {
         return Some(format!(
@@ -28,14 +32,39 @@ fn unrecovered(view: &View, volume: &Volume, now: Timestamp) -> Option<String> {
             restore.failure.as_ref()?.reason
         ));
     }
-    Some(format!("node {node} is lost, and the volume keeps waiting: {}", remedy(cluster, volume).err()?))
+    let obstacle = remedy(cluster, volume, now).err()?;
+    let advice = matches!(obstacle, Obstacle::OldBackup { .. })
+        .then(|| format!("; `wharf backup recover-host {node}` accepts that loss"));
+    Some(format!(
+        "node {node} is lost, and the volume keeps waiting: {obstacle}{}",
+        advice.unwrap_or_default()
+    ))
+}
+
+/// Names the obstacle that a failover would meet. New volumes and rollouts get the time for their first backup.
+fn unprotected(view: &View, volume: &Volume, now: Now) -> Option<String> {
+    let (cluster, key) = (ReportedCopies { state: &view.state, observed: &view.observed }, &volume.key);
+    let limit = view.state.failover_of(key)?.max_backup_age;
+    let is_new = |service: &model::Service| {
+        service.rollout.phase == RolloutPhase::Progressing
+            && now.cluster.since(service.rollout.started_at) < limit
+    };
+    if now.cluster.since(volume.created_at) < limit || view.state.mounting_services(key).any(|it| is_new(it))
+    {
+        return None;
+    }
+    let obstacle = remedy(cluster, volume, now).err().filter(|it| !matches!(it, Obstacle::Changing(_)))?;
+    Some(format!("it would not fail over, but wait for its node: {obstacle}"))
 }
 
 fn recovered(view: &View, volume: &Volume) -> Option<String> {
     let (left, backup_at) = volume.kept.iter().rev().find_map(|kept| Some((kept.copy, kept.newer_than?)))?;
     let (key, id, node) = (&volume.key, left.id, view.state.node_name(left.node));
     let choice = match view.observed.is_ready(left.node) {
-        true => format!("which is back: `wharf volume adopt {key} --copy {id}` returns to them, and"),
+        true => format!(
+            "which is back: `wharf volume cp {key} PATH FOLDER --copy {id}` fetches files, `wharf volume adopt {key} \
+             --copy {id}` returns to all of them, and"
+        ),
         false => "which has not returned:".to_owned(),
     };
     Some(format!(

@@ -1,4 +1,5 @@
-//! The lease: the time until which this node may run replicas with `onPartition: stop`.
+//! The lease: the time until which this node may run replicas with `onPartition: stop`. For those with `failover`, it
+//! lasts longer by a fixed time.
 //!
 //! The leader extends the lease with each heartbeat reply. After the lease has expired it replaces these replicas on
 //! other nodes, and relies on this node to have stopped them, so that at most one runs. Without a lease none is
@@ -10,7 +11,7 @@
 //! keepers kill their containers at [`Lease::kills_at`]. The agent therefore writes this time to the lease file before
 //! it tells the core about a lease.
 
-use model::{Settings, Timestamp};
+use model::{Millis, Settings, Timestamp};
 
 use crate::event::ShutdownReason;
 
@@ -24,6 +25,11 @@ impl Lease {
     /// Extends the lease. A delayed heartbeat reply cannot shorten it.
     pub(super) fn renew(&mut self, until: Timestamp) {
         self.until = self.until.max(until);
+    }
+
+    /// Returns the lease of a replica with this [`model::ReplicaTemplate::lease_extension`].
+    pub(super) fn extended(self, extension: Millis) -> Lease {
+        if self == Lease::default() { self } else { Lease { until: self.until + extension } }
     }
 
     /// Returns the permission of a replica that needs the lease, if that has expired.

@@ -114,7 +114,8 @@ impl Replica {
             && self.record.assignment.desired != Desired::Stopped
             && !has_result
         {
-            return Some("stopped until this node reaches a leader (onPartition: stop)".to_owned());
+            let setting = self.record.assignment.template.lease_setting();
+            return Some(format!("stopped until this node reaches a leader ({setting})"));
         }
         match self.record.phase {
             Phase::Failed => self.record.failure.clone(),

@@ -102,7 +102,10 @@ impl Replica {
         let reason = match (self.permission, self.rules().and_then(|rules| rules.timeout)) {
             (RunPermission::ShuttingDown(_), _) => "its node shut down".to_owned(),
             (RunPermission::LeaseExpired { .. }, _) => {
-                "its node could not reach a leader (onPartition: stop)".to_owned()
+                format!(
+                    "its node could not reach a leader ({})",
+                    self.record.assignment.template.lease_setting()
+                )
             }
             (RunPermission::Allowed, Some(timeout)) if is_due(self.timeout_at()) => {
                 format!("timed out after {timeout}")

@@ -7,8 +7,8 @@
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 
 use model::{
-    Bytes, ContainerSpec, Desired, HookKind, LimitHits, Name, Observed, ObservedIpv6, OnPartition, Phase,
-    ReplicaId, RevisionNumber, Timestamp,
+    Bytes, ContainerSpec, Desired, HookKind, LimitHits, Name, Observed, ObservedIpv6, Phase, ReplicaId,
+    RevisionNumber, Timestamp,
 };
 
 use crate::{
@@ -359,7 +359,7 @@ impl Replica {
     }
 
     pub(super) fn needs_lease(&self) -> bool {
-        self.record.assignment.template.on_partition == OnPartition::Stop
+        self.record.assignment.template.lease_extension().is_some()
     }
 
     /// Brings the replica as close to its desired state as is possible now. `shutdown` stops every replica.
@@ -370,10 +370,12 @@ impl Replica {
         lease: Lease,
         out: &mut Effects,
     ) {
-        let expired = lease.expired(now).filter(|_| self.needs_lease());
+        let lease =
+            self.record.assignment.template.lease_extension().map(|extension| lease.extended(extension));
+        let expired = lease.and_then(|lease| lease.expired(now));
         self.permission =
             expired.or(shutdown.map(RunPermission::ShuttingDown)).unwrap_or(RunPermission::Allowed);
-        self.permission_changes_at = lease.next_change(now).filter(|_| self.needs_lease());
+        self.permission_changes_at = lease.and_then(|lease| lease.next_change(now));
         self.interrupt_attempt(now);
         self.order_restriction(out);
         loop {

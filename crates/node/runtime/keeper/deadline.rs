@@ -10,16 +10,18 @@ use crate::sys;
 
 pub struct Deadline {
     file: i32,
+    /// Is added to the time in the file.
+    delay_ms: u64,
     /// A timer that is readable at the deadline that was read last; negative without a deadline.
     pub timer: i32,
 }
 
 impl Deadline {
     /// Returns a deadline for the file; without a file there is no deadline.
-    pub fn of(file: Option<i32>) -> Deadline {
+    pub fn of(file: Option<i32>, delay_ms: u64) -> Deadline {
         match file {
-            Some(file) => Deadline { file, timer: sys::boottime_timer() as i32 },
-            None => Deadline { file: -1, timer: -1 },
+            Some(file) => Deadline { file, delay_ms, timer: sys::boottime_timer() as i32 },
+            None => Deadline { file: -1, delay_ms, timer: -1 },
         }
     }
 
@@ -28,7 +30,7 @@ impl Deadline {
         if self.file < 0 {
             return false;
         }
-        let at_ms = self.read().unwrap_or(0);
+        let at_ms = self.read().map_or(0, |at_ms| at_ms.saturating_add(self.delay_ms));
         if self.timer < 0 || at_ms <= sys::boottime_ms() {
             self.file = -1;
             sys::close(self.timer);

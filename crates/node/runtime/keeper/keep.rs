@@ -17,7 +17,7 @@ const MAX_DRAIN_BYTES: usize = 4 << 20;
 /// `ps`), 2 first process, 3 its pidfd, 4 stdout, 5 stderr or `-` if 4 is a terminal, 6 init's report or `-`, 7 run
 /// directory, 8 log directory, 9 log name, 10 log bytes, 11 log files, 12 start in unix ms, 13 memory cgroup or `-`, 14
 /// `v1` or `v2`, 15 deadline file or `-`, 16 the highest descriptor of mounts from NFS servers or `-`, 17 `exact` for
-/// an exact log or `-`, 18 the cgroup of a container without a PID namespace or `-`.
+/// an exact log or `-`, 18 the cgroup of a container without a PID namespace or `-`, 19 the delay of the deadline in ms.
 pub fn run(args: &Args) -> ! {
     sys::block_signals(true);
     sys::set_name(b"wharf-keeper\0");
@@ -29,7 +29,7 @@ pub fn run(args: &Args) -> ! {
     let is_exact = args.get(17) == Some(b"exact");
     let mut log = Log::open(args.number(8) as i32, name, args.number(10), args.number(11), is_exact);
 
-    let mut deadline = Deadline::of(args.descriptor(15));
+    let mut deadline = Deadline::of(args.descriptor(15), args.number(19));
     copy_until_exit(pid, pidfd, &mut streams, &mut log, &mut deadline);
     let (_, status) = sys::wait(pid, 0);
     if let Some(group) = args.descriptor(18) {

@@ -71,7 +71,8 @@ pub use nfs::NfsSource;
 pub use plan::PlanError;
 pub use record::{Ending, ExitRecord};
 pub use request::{
-    ExecRequest, ExecStdio, FileOperation, IDLE_PROGRAM, LogTarget, Rootfs, StartRequest, TerminalSize, Trial,
+    Deadline, ExecRequest, ExecStdio, FileOperation, IDLE_PROGRAM, LogTarget, Rootfs, StartRequest,
+    TerminalSize, Trial,
 };
 pub use runtime::{
     Config, Container, Error, Exec, ExecStatus, ExitWatch, ForkError, LauncherWatch, Runtime, StartError,

@@ -13,6 +13,16 @@ use crate::id::ContainerId;
 /// runtime's init, and not of the image, so it needs [`StartRequest::init`].
 pub const IDLE_PROGRAM: &str = "wharf-idle";
 
+/// The time at which the keeper kills a container, even if the caller has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    /// Its first eight bytes are milliseconds of CLOCK_BOOTTIME, little-endian. Writing a later time to the same file
+    /// postpones the deadline. If the file cannot be read, the deadline has passed.
+    pub file: PathBuf,
+    /// Is added to the time in the file.
+    pub delay_ms: u64,
+}
+
 /// A request to start a container.
 #[derive(Clone, Debug)]
 pub struct StartRequest {
@@ -21,10 +31,7 @@ pub struct StartRequest {
     pub spec: Spec,
     pub rootfs: Rootfs,
     pub log: LogTarget,
-    /// A file with the time at which the keeper kills the container, even if the caller has ended. Its first eight
-    /// bytes are milliseconds of CLOCK_BOOTTIME, little-endian. Writing a later time to the same file postpones the
-    /// deadline. If the file cannot be read, the deadline has passed.
-    pub deadline: Option<PathBuf>,
+    pub deadline: Option<Deadline>,
     /// Whether PID 1 is the runtime's own init, with the process as its child.
     pub init: bool,
     /// Whether the standard input is a pipe that never ends. Otherwise it is /dev/null, or the terminal.

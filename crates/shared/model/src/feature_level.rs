@@ -166,6 +166,8 @@ impl FeatureLevel {
     pub const DOMAIN_NAMES: FeatureLevel = FeatureLevel(24);
     /// `exclusive` of host paths.
     pub const EXCLUSIVE_FOLDERS: FeatureLevel = FeatureLevel(24);
+    /// `failover` of templates and namespaces, and reading files from other copies of a volume.
+    pub const PROJECT_FAILOVER: FeatureLevel = FeatureLevel(24);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -18,6 +18,7 @@ pub mod container;
 pub mod directory;
 pub mod event;
 pub mod exposure;
+mod failover;
 pub mod feature_level;
 mod grants;
 mod group_membership;
@@ -105,6 +106,7 @@ pub use directory::{
     ListedService, ListedServices, NodeEncryption, TunnelKey,
 };
 pub use event::{Event, EventKind};
+pub use failover::Failover;
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
 pub use group_membership::{GroupMembership, MemberStart};

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    AllowRule, Bytes, FeatureLevel, Grants, HostName, MilliCpu, Millis, Mount, Name, NamespaceLimits,
-    ReplicaTemplate, Timestamp, Version,
+    AllowRule, Bytes, Failover, FeatureLevel, Grants, HostName, MilliCpu, Millis, Mount, Name,
+    NamespaceLimits, ReplicaTemplate, Timestamp, Version,
 };
 
 /// A declared namespace in the replicated state.
@@ -42,16 +42,18 @@ impl Allowance {
         let defaults =
             (self.defaults != DefaultResources::default()).then_some(FeatureLevel::DEFAULT_RESOURCES);
         let networks = self.grants.iter().any(|it| !it.networks.is_empty()).then_some(FeatureLevel::NETWORKS);
-        defaults.max(networks).unwrap_or(FeatureLevel::RESTRICTED_NAMESPACES)
+        let failover = self.defaults.failover.map(|_| FeatureLevel::PROJECT_FAILOVER);
+        defaults.max(networks).max(failover).unwrap_or(FeatureLevel::RESTRICTED_NAMESPACES)
     }
 }
 
-/// The limits that an apply gives to containers and volumes without their own.
+/// The settings that an apply gives to containers, volumes and services without their own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefaultResources {
     pub cpu: Option<MilliCpu>,
     pub memory: Option<Bytes>,
     pub volume_size: Option<Bytes>,
+    pub failover: Option<Failover>,
 }
 
 impl DefaultResources {

@@ -1,6 +1,6 @@
 //! Services whose replicas replicate each other, such as the members of a database. wharf copies no data for them.
 
-use crate::{Millis, NodeLoss, ReplicaTemplate, ServiceSpec};
+use crate::{Failover, Millis, NodeLoss, ReplicaTemplate, ServiceSpec};
 
 /// The share of a service's data that each of its replicas, the members, has in its own volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,8 @@ impl ServiceSpec {
     /// Returns the time after which the volumes on a node that is down are replaced: those of a member by empty ones, and
     /// others by their last backup. `None`: they wait for the node.
     pub fn recover_after(&self) -> Option<Millis> {
-        self.node_loss.recover_after.or(self.has_members().then_some(NodeLoss::RECOVER_MEMBERS_AFTER))
+        let stated = self.node_loss.recover_after.or(self.template.failover.map(Failover::beyond_lease));
+        stated.or(self.has_members().then_some(NodeLoss::RECOVER_MEMBERS_AFTER))
     }
 
     /// Whether the replicas of `before` stop being members. They would all write to the volume of the first one, so a

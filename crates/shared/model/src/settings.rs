@@ -1,6 +1,6 @@
 //! The replicated settings of a cluster, and the heartbeat intervals and timeouts that follow from them.
 
-use crate::{Millis, ReplicaRange};
+use crate::{Millis, ReplicaRange, Timestamp};
 
 /// The leader's reply to the heartbeat of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +67,12 @@ impl Settings {
     pub fn heartbeat_reply(&self, number: u64, nodes: usize) -> HeartbeatReply {
         let (next, scatter) = (self.heartbeat_interval(nodes), self.scatter(nodes));
         HeartbeatReply { number, lease: self.node_lost_after, next, scatter }
+    }
+
+    /// Returns the time from which a silent node has stopped a replica with this [`crate::ReplicaTemplate::lease_extension`].
+    pub fn lease_end(&self, silent_since: Timestamp, extension: Millis) -> Timestamp {
+        let clock_drift = Millis(extension.0 / 2_000);
+        silent_since + self.longest_lease + extension + clock_drift + Settings::LEASE_MARGIN
     }
 
     /// Returns the time without any message after which a session counts as dead.

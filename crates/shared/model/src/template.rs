@@ -11,7 +11,8 @@ use std::{
 use subnet::Protocol;
 
 use crate::{
-    Bytes, ContainerSpec, FeatureLevel, ImageRef, Millis, Mount, Name, OnPartition, PreDeploy, ValueRef,
+    Bytes, ContainerSpec, Failover, FeatureLevel, ImageRef, Millis, Mount, Name, OnPartition, PreDeploy,
+    ValueRef,
 };
 
 /// The specification of a replica. Its containers share one network namespace.
@@ -44,6 +45,7 @@ pub struct ReplicaTemplate {
     /// The time between the stop signal and SIGKILL.
     pub stop_grace: Millis,
     pub on_partition: OnPartition,
+    pub failover: Option<Failover>,
     /// Incremented by each `rollout restart`, so that an unchanged spec becomes a new revision. Manifests do not
     /// contain it, and applying one keeps it.
     pub restart_nonce: u64,
@@ -68,6 +70,7 @@ impl ReplicaTemplate {
             restart: RestartPolicy::default(),
             stop_grace: Millis::from_secs(10),
             on_partition: OnPartition::default(),
+            failover: None,
             restart_nonce: 0,
         }
     }
@@ -91,6 +94,7 @@ impl ReplicaTemplate {
             restart,
             stop_grace: _,
             on_partition: _,
+            failover,
             restart_nonce: _,
         } = self;
         let search = if dns_search.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::DNS_SEARCH };
@@ -109,7 +113,8 @@ impl ReplicaTemplate {
         let once =
             if restart.when == RestartWhen::Once { FeatureLevel::SCRIPTS } else { FeatureLevel::FIRST };
         let domain = if domain_name.is_some() { FeatureLevel::DOMAIN_NAMES } else { FeatureLevel::FIRST };
-        let own = search.max(hosts).max(once).max(runs).max(options).max(domain);
+        let failover = failover.map_or(FeatureLevel::FIRST, |_| FeatureLevel::PROJECT_FAILOVER);
+        let own = search.max(hosts).max(once).max(runs).max(options).max(domain).max(failover);
         self.containers().map(ContainerSpec::needs).fold(own, FeatureLevel::max)
     }
 

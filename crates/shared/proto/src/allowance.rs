@@ -19,6 +19,7 @@ table::conversions! {
         cpu as cpu_millicores: optional_newtype(model::MilliCpu),
         memory as memory_bytes: optional_newtype(model::Bytes),
         volume_size as volume_size_bytes: optional_newtype(model::Bytes),
+        failover: optional,
     }
 
     Grants as v1::Grants {

@@ -143,7 +143,12 @@ table::conversions! {
         domain_name: same,
         sysctls: same,
         host_network: same,
+        failover: optional,
         restart_nonce: same,
+    }
+    model::Failover as v1::Failover {
+        after as after_ms: newtype(model::Millis),
+        max_backup_age as max_backup_age_ms: newtype(model::Millis),
     }
     model::Port as v1::Port {
         name: parsed,

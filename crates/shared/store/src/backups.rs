@@ -175,6 +175,12 @@ impl State {
         })
     }
 
+    /// Returns the failover that the users of a volume declare. Of several, the one with the youngest backups applies.
+    pub fn failover_of(&self, key: &VolumeKey) -> Option<model::Failover> {
+        let all = self.mounting_services(key).filter_map(|service| service.spec.template.failover);
+        all.min_by_key(|failover| failover.max_backup_age)
+    }
+
     /// Returns whether a volume exists and is included in backups under its own name.
     pub fn is_backed_up(&self, key: &VolumeKey) -> bool {
         let Some(volume) = self.volumes.get(key).filter(|_| !self.is_mirror(key)) else { return false };

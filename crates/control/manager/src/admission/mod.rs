@@ -23,7 +23,7 @@ pub use self::{
     dependencies::DependencyError,
 };
 use crate::{
-    Codec, Manager, NodeRequest, Request, RequestError, VolumeRequest, images::platforms, limits,
+    Codec, Manager, NodeRequest, Request, RequestError, VolumeRequest, failover, images::platforms, limits,
     requests::Change, routes, value_sets::exceeded_limit, volumes::check_remaining,
 };
 
@@ -92,6 +92,7 @@ impl<C: Codec> Manager<C> {
         // The leader deletes these later, on behalf of the user.
         let atomic = change.release.iter().flat_map(|options| &options.atomic);
         let pruned = Vec::from_iter(atomic.flat_map(model::Atomic::pruned));
+        let voters = self.consensus.status().membership.voters.len();
         let results = [
             self.check_grants_of_deletion(&pruned).map_err(RequestError::from),
             self.check_grants(states, changed.clone()).map_err(RequestError::from),
@@ -99,6 +100,10 @@ impl<C: Codec> Manager<C> {
             // Services that only get new values keep their dependencies, which may have been deleted since.
             dependencies::check(after, declared.iter().filter_map(ObjectKey::as_service))
                 .map_err(RequestError::Dependency),
+            declared
+                .iter()
+                .filter_map(ObjectKey::as_service)
+                .try_for_each(|service| failover::check(states, service, voters)),
             routes::check(states, keys.clone()),
             self.check_route_secrets(states, change),
             services.clone().try_for_each(|service| check_remaining(self.proposed_copies(), after, service)),

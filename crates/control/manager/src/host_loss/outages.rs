@@ -4,10 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use data_planner::{losses, members::ready_members};
+use data_planner::{
+    Now,
+    losses::{self, Remedy},
+    members::ready_members,
+};
 use model::{
-    Millis, Mode, NodeId, OnPartition, Replica, Replication, RolloutPhase, Service, ServiceKey, Unplaceable,
-    VolumeKey, waiting::roughly,
+    Millis, Mode, NodeId, Replica, Replication, RolloutPhase, Service, ServiceKey, Unplaceable, VolumeKey,
+    waiting::roughly,
 };
 use scheduler::Decision;
 use store::ReportedCopies;
@@ -16,8 +20,10 @@ use super::{Cost, Weight};
 use crate::View;
 
 const MORE_REPLICAS: &str = "run two replicas, on different hosts";
-const KEEP_DATA: &str = "replicate it, or let `nodeLoss.recoverAfter` restore its backup";
+const KEEP_DATA: &str = "let `failover` restore its backup, or replicate it";
 const MORE_ROOM: &str = "add a host, reserve less, or relax the placement rules";
+/// The assumed speed of a restore, in megabytes per second.
+const RESTORE_SPEED: u64 = 50;
 
 /// The length of an outage, the shortest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,12 +50,13 @@ pub(super) struct Loss<'a> {
     view: &'a View,
     node: Option<NodeId>,
     has_quorum: bool,
+    now: Now,
     /// The scheduler's result for each lost slot.
     successors: BTreeMap<&'a ServiceKey, Vec<Result<NodeId, Unplaceable>>>,
 }
 
 impl<'a> Loss<'a> {
-    pub fn new(view: &'a View, node: Option<NodeId>, has_quorum: bool) -> Loss<'a> {
+    pub fn new(view: &'a View, node: Option<NodeId>, has_quorum: bool, now: Now) -> Loss<'a> {
         let mut successors: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for decision in
             node.into_iter().flat_map(|it| scheduler::replace_lost(&view.state, &view.observed, it))
@@ -62,7 +69,7 @@ impl<'a> Loss<'a> {
                 successors.entry(&lost.service).or_default().push(result);
             }
         }
-        Loss { view, node, has_quorum, successors }
+        Loss { view, node, has_quorum, now, successors }
     }
 
     /// Returns the longest outage of each service, including those of its dependencies. Jobs pass theirs on, because a
@@ -131,8 +138,10 @@ impl<'a> Loss<'a> {
         let outage =
             |(duration, reason, remedy)| Outage { duration, cause: service.key.clone(), reason, remedy };
         let lasting = |reason: &str, remedy| Some(outage((Duration::Lasting, reason.to_owned(), remedy)));
-        if !self.has_quorum && state.target_template(service)?.on_partition == OnPartition::Stop {
-            return lasting("stops without a quorum, because of `onPartition: stop`", "keep the quorum");
+        let template = state.target_template(service)?;
+        if !self.has_quorum && template.lease_extension().is_some() {
+            let reason = format!("stops without a quorum, because of `{}`", template.lease_setting());
+            return lasting(&reason, "keep the quorum");
         }
         let is_lost =
             |replica: &&Replica| replica.fills_slot() && self.node.is_some() && replica.node == self.node;
@@ -165,10 +174,8 @@ impl<'a> Loss<'a> {
             Some(Err(reason)) if !reason.volumes.is_empty() => match self.recovery(service) {
                 None => lasting("where its data is", KEEP_DATA),
                 Some(Err(obstacle)) => lasting(&format!("and cannot be recovered: {obstacle}"), KEEP_DATA),
-                Some(Ok(after)) => {
-                    let reason =
-                        format!("runs only here, and returns to its last backup after {}", roughly(after));
-                    (Duration::Replacement, reason, "replicate it")
+                Some(Ok(outcome)) => {
+                    (Duration::Replacement, format!("runs only here, and {outcome}"), "replicate it")
                 }
             },
             _ if service.spec.mode == Mode::Global => lasting("on the only node that suits it", MORE_ROOM),
@@ -184,19 +191,26 @@ impl<'a> Loss<'a> {
         }
     }
 
-    /// Returns the time after which the volumes of a service are restored elsewhere. `None` if it has not asked for that.
-    fn recovery(&self, service: &Service) -> Option<Result<Millis, String>> {
+    /// Describes how the volumes of a service are replaced elsewhere. `None` if it has not asked for that.
+    fn recovery(&self, service: &Service) -> Option<Result<String, String>> {
         let View { state, observed, .. } = self.view;
-        let after = state.settings().node_lost_after + service.spec.node_loss.recover_after?;
+        let stated = service.spec.recover_after().filter(|_| !service.spec.has_members())?;
+        let after = roughly(state.settings().node_lost_after + stated);
         let lost = state.replicas_on(self.node?).find(|it| it.service == service.key && it.fills_slot())?;
         let volume = state.volumes().get(&state.volume_uses(lost).pop()?.key)?;
-        let group = state.volume_group([&volume.key]);
-        let node = scheduler::place_elsewhere(state, observed, &group, |other| Some(other) != self.node);
-        Some(match (losses::remedy(ReportedCopies { state, observed }, volume), node) {
+        let cluster = ReportedCopies { state, observed };
+        Some(match (losses::remedy(cluster, volume, self.now), losses::other_node(cluster, volume)) {
             _ if !self.has_quorum => Err("there is no quorum".to_owned()),
-            (Err(obstacle), _) => Err(obstacle.to_string()),
-            (Ok(_), Err(unfit)) => Err(unfit.explain(ToString::to_string)),
-            (Ok(_), Ok(_)) => Ok(after),
+            (Err(obstacle), _) | (_, Err(obstacle)) => Err(obstacle.to_string()),
+            (Ok(Remedy::Empty(_)), Ok(_)) => Ok(format!("begins empty after {after}")),
+            (Ok(Remedy::Restore(recovery)), Ok(_)) => {
+                let backups = recovery.0.values().filter_map(|(_, backup)| *backup);
+                let bytes: u64 = BTreeMap::from_iter(backups.map(|it| (&it.id, it.bytes))).values().sum();
+                let restore = roughly(Millis::from_secs(bytes.div_ceil(RESTORE_SPEED * 1_000_000)));
+                Ok(format!(
+                    "returns to its last backup after {after}, and a restore of {restore} at {RESTORE_SPEED} MB/s"
+                ))
+            }
         })
     }
 

@@ -2,6 +2,7 @@
 //! start yet. `data_planner::losses` has the decisions.
 
 use data_planner::{
+    Now,
     losses::{self, Remedy},
     members::{latest_slot, new_lead, ready_members},
 };
@@ -30,7 +31,8 @@ impl<C: Codec> Manager<C> {
             if losses::due_at(cluster, volume).is_none_or(|due| now < due) {
                 continue;
             }
-            let command = match losses::remedy(cluster, volume) {
+            let command = match losses::remedy(cluster, volume, Now { cluster: now, wall: self.clock.wall() })
+            {
                 Ok(Remedy::Empty(node)) => {
                     Command::Volumes { change: VolumeChange::Empty { volume: key.clone(), node }, at: now }
                 }

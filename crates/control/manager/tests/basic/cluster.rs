@@ -93,7 +93,7 @@ impl Cluster {
         let leader = self.leader().unwrap();
         let view = self.members[&leader].manager.as_ref().unwrap().view();
         let now = view.clock.cluster_time(shows(self.clocks.get(&leader), self.now));
-        let found = problems::find(&view, problems::Facts { now, ..Default::default() });
+        let found = problems::find(&view, problems::Facts { now, wall: self.now, ..Default::default() });
         self.printer.take();
         for problem in &found.problems {
             let (id, kind, severity) = (problem.id(), problem.kind.as_str(), problem.severity.as_str());

@@ -28,6 +28,7 @@
 //! apply #1 web from=db,api | apply #1 namespace:default from=nobody    sets who may connect
 //! apply #1 web mode=global one-per=node with=db apart=cache reserved=db spread=zone rebalance=true unavailable=1
 //! apply #1 db volume=data shared=files size=4096 drain=move    mounts an own and a shared volume with a size
+//! apply #1 db volume=data failover=60s | apply #1 namespace:default failover=60s
 //! apply #1 db image-volume=/data    keeps the files in this `VOLUME` path of the image
 //! apply #1 backup job=change | job=request | job=minutely | apply #1 web pre-deploy=migrate
 //! apply #1 web listen=80 route=a.test/api auth=staff | apply #1 namespace:default domain=a.test | apply #1 web in=shop
@@ -463,12 +464,14 @@ fn read_namespace_name(text: &str) -> Name {
 
 fn read_namespace(words: &[&str]) -> NamespaceDeclaration {
     let from = words[1..].iter().find_map(|word| word.strip_prefix("from="));
+    let failover = words.iter().find_map(|word| crate::spec::failover(word.strip_prefix("failover=")?));
+    let defaults = model::DefaultResources { failover, ..Default::default() };
     NamespaceDeclaration {
         name: read_namespace_name(words[0]),
         labels: BTreeMap::new(),
         annotations: BTreeMap::new(),
         allow_from: from.map(rules),
-        allowance: model::Allowance::default(),
+        allowance: model::Allowance { defaults, ..Default::default() },
         domains: words.iter().find_map(|word| Some(vec![word.strip_prefix("domain=")?.parse().unwrap()])),
     }
 }

@@ -121,6 +121,25 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         "client" => declaration.client_level = model::FeatureLevel(value.parse().ok()?),
         "alias" => declaration.spec.aliases.extend([value.to_owned()]),
         "domain" => template.domain_name = Some(value.to_owned()),
+        "failover" => template.failover = Some(failover(value)?),
+        "pinned" => {
+            let pin = Some(model::volume_names::of_host_path(value));
+            let (source, target) = (value.to_owned(), "/pinned".to_owned());
+            template.main.mounts.push(Mount::HostPath {
+                source,
+                target,
+                read_only: false,
+                create: false,
+                pin,
+                exclusive: false,
+            });
+            let answered = ["n1", "n2", "n3"].map(|node| node.parse().unwrap()).into();
+            declaration
+                .facts
+                .folders
+                .insert(value.to_owned(), model::FolderSurvey { answered, ..Default::default() });
+        }
+        "backup" if value == "off" => declaration.spec.backup.enabled = false,
         "hostname" => template.hostname = Some(value.to_owned()),
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),
@@ -212,4 +231,10 @@ fn set_scheduling(spec: &mut ServiceSpec, name: &str, value: &str) -> Option<()>
         _ => return None,
     }
     Some(())
+}
+
+/// Reads the waiting time in seconds, which is also the limit for the age of backups.
+pub(crate) fn failover(seconds: &str) -> Option<model::Failover> {
+    let after = Millis::from_secs(seconds.strip_suffix('s')?.parse().ok()?);
+    Some(model::Failover { after, max_backup_age: after })
 }

@@ -1,6 +1,7 @@
 //! Moves, drains and adoptions of volumes, also after the restore of a cluster backup and jumps of the clock.
 
 mod backups;
+mod failover;
 mod members;
 mod recoveries;
 
@@ -57,10 +58,15 @@ impl Test {
     fn send(&mut self, request: Request) -> String {
         self.requests += 1;
         let (id, cluster) = (self.requests, &mut self.script.cluster);
-        let event = cluster.request(1, RequestId(id), request);
-        cluster.deliver(1, vec![event]);
+        let leader = cluster.leader().unwrap_or(1);
+        let event = cluster.request(leader, RequestId(id), request);
+        cluster.deliver(leader, vec![event]);
         let output = self.run("tick");
-        output.lines().find_map(|line| line.strip_prefix(&format!("1 answers #{id}: "))).unwrap().to_owned()
+        output
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("{leader} answers #{id}: ")))
+            .unwrap()
+            .to_owned()
     }
 
     fn move_to(&mut self, node: u64) -> String {
@@ -72,7 +78,7 @@ impl Test {
     }
 
     fn view(&self) -> &View {
-        self.script.cluster.checks.view(1).unwrap()
+        self.script.cluster.checks.view(self.script.cluster.leader().unwrap_or(1)).unwrap()
     }
 
     fn backup(&self) -> State {

@@ -38,7 +38,9 @@ impl LeaseFile {
             let mut bytes = [0; TIME_BYTES];
             bytes.copy_from_slice(&stored[..TIME_BYTES]);
             let kill_at = clock.at(BootTime(Millis(u64::from_le_bytes(bytes))));
-            return Ok((lease, Some(Timestamp(kill_at.0.saturating_sub(Settings::LEASE_GRACE.0)))));
+            let until = Timestamp(kill_at.0.saturating_sub(Settings::LEASE_GRACE.0));
+            // Zeros are no lease that has ended at the boot: its extension could still last.
+            return Ok((lease, (bytes != [0; TIME_BYTES]).then_some(until)));
         }
         lease.file.write_all_at(&[&[0; TIME_BYTES], boot.as_bytes()].concat(), 0)?;
         Ok((lease, None))
@@ -71,6 +73,6 @@ mod tests {
         let (_, stored) = LeaseFile::open_in(&path, clock, "boot-2").unwrap();
         assert_eq!(stored, None);
         let (_, stored) = LeaseFile::open_in(&path, clock, "boot-2").unwrap();
-        assert!(stored.is_some_and(|until| until < clock.now()), "{stored:?}");
+        assert_eq!(stored, None);
     }
 }

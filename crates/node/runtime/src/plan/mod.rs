@@ -62,7 +62,7 @@ pub(crate) struct Plan {
     pub(crate) process: ProcessPlan,
     pub(crate) limits: Limits,
     pub(crate) log: LogTarget,
-    pub(crate) deadline: Option<PathBuf>,
+    pub(crate) deadline: Option<crate::Deadline>,
     pub(crate) init: bool,
     /// Whether the standard streams of the process are a terminal.
     #[serde(default)]

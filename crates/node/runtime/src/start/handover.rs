@@ -46,7 +46,7 @@ impl Handover {
             memory.map(|(path, _)| open_dir(path).at(Step::Keeper, path.display())).transpose()?;
         let run_dir = open_dir(&start.run_dir).at(Step::Keeper, start.run_dir.display())?;
         let name = plan.log.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let deadline = plan.deadline.as_ref().map(|path| {
+        let deadline = plan.deadline.as_ref().map(|crate::Deadline { file: path, .. }| {
             rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
                 .at(Step::Keeper, path.display())
         });
@@ -75,6 +75,7 @@ impl Handover {
             highest.map_or("-".to_owned(), |number| number.to_string()),
             if plan.log.is_exact { "exact" } else { "-" }.to_owned(),
             group.map_or("-".to_owned(), &mut give),
+            plan.deadline.as_ref().map_or(0, |deadline| deadline.delay_ms).to_string(),
         ];
         let argv: Result<Vec<CString>, _> = texts.into_iter().map(CString::new).collect();
         let argv = argv.map_err(|_| Failure::new(Step::Keeper, "arguments", "contain a null byte"))?;

@@ -64,23 +64,23 @@ fn boottime_ms() -> u64 {
 }
 
 /// Returns a program that ignores signals, and the file with its deadline.
-fn with_deadline(host: &Host, at_ms: u64) -> (StartRequest, std::fs::File) {
+fn with_deadline(host: &Host, at_ms: u64, delay_ms: u64) -> (StartRequest, std::fs::File) {
     let script = "trap '' TERM; echo ready; while :; do sleep 0.02; done";
     let mut request = host.request(script);
     let path = host.rootfs().join(format!("../deadline-{}", request.id.as_str()));
     std::fs::write(&path, at_ms.to_le_bytes()).unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-    request.deadline = Some(path);
+    request.deadline = Some(runtime::Deadline { file: path, delay_ms });
     host.start(&request);
     (request, file)
 }
 
 fn containers_are_killed_at_their_deadline_unless_it_is_postponed(host: &Host) {
     use std::os::unix::fs::FileExt;
-    let first = boottime_ms() + 6_000;
-    let (request, file) = with_deadline(host, first);
-    let last = first + 2_000;
-    file.write_all_at(&last.to_le_bytes(), 0).unwrap();
+    let (first, delay_ms) = (boottime_ms() + 3_000, 3_000);
+    let (request, file) = with_deadline(host, first, delay_ms);
+    file.write_all_at(&(first + 2_000).to_le_bytes(), 0).unwrap();
+    let last = first + 2_000 + delay_ms;
     host.wait(&request.id);
     let now = boottime_ms();
     assert_eq!(host.finish(&request).0.ending, Ending::Signal(9));
@@ -89,7 +89,7 @@ fn containers_are_killed_at_their_deadline_unless_it_is_postponed(host: &Host) {
 }
 
 fn containers_with_a_past_deadline_are_killed_at_once(host: &Host) {
-    let (request, _file) = with_deadline(host, boottime_ms() - 1);
+    let (request, _file) = with_deadline(host, boottime_ms() - 1, 0);
     assert_eq!(host.finish(&request).0.ending, Ending::Signal(9));
 }
 

@@ -67,6 +67,17 @@ pub(super) fn defaults() -> Record<DefaultResources> {
             memory,
             lens!(memory),
         )
-        .optional("volumeSize", "For volumes without `size`.", super::mount::VOLUME_SIZE, lens!(volume_size));
-    Record::new("DefaultResources", "The default limits in a namespace.", DefaultResources::default(), fields)
+        .optional("volumeSize", "For volumes without `size`.", super::mount::VOLUME_SIZE, lens!(volume_size))
+        .optional(
+            "failover",
+            "For services and jobs without `failover`.",
+            super::placement::failover(),
+            lens!(failover),
+        );
+    Record::new(
+        "DefaultResources",
+        "The default settings in a namespace.",
+        DefaultResources::default(),
+        fields,
+    )
 }

@@ -1,6 +1,6 @@
 //! The fields for placement rules and lost nodes.
 
-use model::{Millis, Node, NodeLoss, OnDrain, PlacementRules};
+use model::{Failover, Millis, Node, NodeLoss, OnDrain, PlacementRules};
 use serde_json::json;
 
 use super::{named, template::DAY};
@@ -110,4 +110,23 @@ pub(crate) fn node_loss() -> Record<NodeLoss> {
     );
     let about = "The replacement of replicas whose node is lost. A change creates no new revision.";
     Record::new("NodeLoss", about, NodeLoss::default(), fields)
+}
+
+pub(super) fn failover() -> Record<Failover> {
+    let fields = Fields::<Failover>::new()
+        .field(
+            "after",
+            "How long wharf waits for a silent node. That node stops the writers of the volumes at the same time.",
+            Span { min: Millis::from_secs(15), max: DAY },
+            lens!(after),
+        )
+        .field(
+            "maxBackupAge",
+            "How old the last backup may be at the last contact with the node. With an older one, wharf keeps waiting.",
+            Span { min: Millis::from_secs(15), max: DAY },
+            lens!(max_backup_age),
+        );
+    let about = "The [recovery of volumes](../deploy/reference/failover.md) from frequent backups, after the loss of \
+                 their node.";
+    Record::new("Failover", about, Failover::default(), fields)
 }

@@ -203,6 +203,13 @@ fn lifecycle(about_restart: &'static str, restart: Record<RestartPolicy>) -> Fie
             ON_PARTITION,
             lens!(on_partition),
         )
+        .optional(
+            "failover",
+            "With `{}`, its volumes continue with a recent backup on another node if their own one is lost. \
+             `defaults.failover` of a namespace sets it for all services.",
+            super::placement::failover(),
+            lens!(failover),
+        )
 }
 
 const ON_PARTITION: OneOf<OnPartition> =

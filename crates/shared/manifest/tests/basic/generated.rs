@@ -341,6 +341,10 @@ fn template() -> BoxedStrategy<ReplicaTemplate> {
                     restart,
                     stop_grace,
                     on_partition,
+                    failover: hostname.as_ref().map(|name| match name.len() % 2 {
+                        0 => model::Failover::default(),
+                        _ => model::Failover { after: Millis::from_secs(90), ..Default::default() },
+                    }),
                     restart_nonce: 0,
                 }
             })

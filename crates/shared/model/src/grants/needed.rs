@@ -179,6 +179,7 @@ impl ReplicaTemplate {
             restart: RestartPolicy { when: _, backoff: Backoff { base: _, max: _, reset_after: _ } },
             stop_grace: _,
             on_partition: _,
+            failover: _,
             restart_nonce: _,
         } = self;
         for PreDeploy { command: _, keep_entrypoint: _, timeout: _ } in pre_deploy {}

@@ -368,6 +368,19 @@ pub struct ReplicaTemplate {
     /// The domain that follows the host name in the full name.
     #[prost(string, optional, tag = "16")]
     pub domain_name: ::core::option::Option<::prost::alloc::string::String>,
+    /// Needs feature level 24.
+    #[prost(message, optional, tag = "17")]
+    pub failover: ::core::option::Option<Failover>,
+}
+/// The recovery of a service's volumes from frequent backups, after the loss of their node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Failover {
+    /// The time for which the node is awaited, from its last contact.
+    #[prost(uint64, tag = "1")]
+    pub after_ms: u64,
+    /// How old the last backup may be at that contact.
+    #[prost(uint64, tag = "2")]
+    pub max_backup_age_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {
@@ -3533,6 +3546,9 @@ pub struct DefaultResources {
     pub memory_bytes: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "3")]
     pub volume_size_bytes: ::core::option::Option<u64>,
+    /// Needs feature level 24.
+    #[prost(message, optional, tag = "4")]
+    pub failover: ::core::option::Option<Failover>,
 }
 /// The volume of one slot. All slots of a service use the same name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -99,14 +99,31 @@ impl State {
     ) -> Changes {
         let mut changes = Changes::default();
         for (key, copy) in filled {
-            let others = self.volume_group([key]).volumes;
-            let excluded = others.iter().filter(|other| self.backup_users(other).next().is_none());
-            let left = excluded
-                .filter_map(|other| self.volumes.get(other))
-                .filter(|it| it.current.node != copy.node);
-            for volume in Vec::from_iter(left.cloned()) {
-                changes.merge(self.use_empty(&volume, copy.node, at));
-            }
+            changes.merge(self.empty_excluded_of(key, copy.node, at));
+        }
+        changes
+    }
+
+    /// Lets a group of volumes of which none is backed up begin empty on another node.
+    pub(super) fn empty_cache(&mut self, key: &VolumeKey, node: NodeId, at: Timestamp) -> Changes {
+        let change = format!(
+            "volume {}.{}: its node is lost, and it is excluded from backups, so it begins empty on node {}",
+            key.name,
+            key.slot,
+            self.node_name(node)
+        );
+        let mut changes = self.tell_users(key, &change, at);
+        changes.merge(self.empty_excluded_of(key, node, at));
+        changes
+    }
+
+    fn empty_excluded_of(&mut self, key: &VolumeKey, node: NodeId, at: Timestamp) -> Changes {
+        let mut changes = Changes::default();
+        let group = self.volume_group([key]).volumes;
+        let excluded = group.iter().filter(|other| self.backup_users(other).next().is_none());
+        let left = excluded.filter_map(|other| self.volumes.get(other)).filter(|it| it.current.node != node);
+        for volume in Vec::from_iter(left.cloned()) {
+            changes.merge(self.use_empty(&volume, node, at));
         }
         changes
     }

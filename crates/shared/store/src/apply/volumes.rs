@@ -40,6 +40,9 @@ impl State {
                 self.unused_copy(&volume)?;
                 self.retire_volume(&volume, at)
             }
+            VolumeChange::Empty { volume, node } if self.failover_of(&volume).is_some() => {
+                self.empty_cache(&volume, node, at)
+            }
             VolumeChange::Empty { volume, node } => self.empty_member(&volume, node, at),
             VolumeChange::Lead { volume } => self.lead_group(&volume),
             VolumeChange::ShiftTime { from } => {

@@ -83,6 +83,17 @@ pub(super) fn merge<'a>(service: Field<'a>, spec: &mut Draft<'a>) {
     }
 }
 
+/// Gives a spec the `failover` of the project, which is `true` or a map. The cluster drops it where it has no meaning.
+pub(super) fn inherit_failover<'a>(root: Field<'a>, spec: &mut Draft<'a>) {
+    match root.get("x-wharf.failover") {
+        Some(field) if field.node.is_map() => merge_value(field, Steps::new(), spec),
+        Some(field) if field.boolean() == Some(true) => {
+            spec.put(vec![field.key.to_owned()], Draft::new(field))
+        }
+        Some(_) | None => {}
+    }
+}
+
 pub(super) fn merge_value<'a>(field: Field<'a>, mut at: Steps, spec: &mut Draft<'a>) {
     at.push(field.key.to_owned());
     // A variable or a probe has one source, so those of the translation must not stay beside the new one.

@@ -108,6 +108,7 @@ impl<'a> Assembler<'a> {
         {
             spec.set("imageVolumes", "keep", owner);
         }
+        extension::inherit_failover(context.root, &mut spec);
         extension::merge(owner, &mut spec);
         if spec.list("dependsOn").is_empty() {
             spec.remove(&["dependsOnStart".to_owned()]);

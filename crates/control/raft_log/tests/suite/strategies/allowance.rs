@@ -18,6 +18,7 @@ pub(super) fn allowance() -> impl Strategy<Value = Allowance> {
                 cpu: limits.cpu,
                 memory: limits.image_storage,
                 volume_size: limits.memory,
+                failover: previews.map(|_| model::Failover::default()),
             };
             Allowance { grants, limits, previews, defaults }
         });

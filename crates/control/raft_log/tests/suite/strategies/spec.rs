@@ -178,6 +178,8 @@ pub(crate) fn template() -> impl Strategy<Value = ReplicaTemplate> {
                 restart,
                 stop_grace,
                 on_partition,
+                failover: (restart_nonce % 2 == 0)
+                    .then(|| model::Failover { after: stop_grace, ..Default::default() }),
                 restart_nonce,
                 extra_hosts,
                 ..ReplicaTemplate::new(main)

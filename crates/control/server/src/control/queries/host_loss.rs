@@ -27,7 +27,8 @@ impl Control {
             Some(*id) != self.own && contacts.silence_of(id.0).as_millis() >= LOST_AFTER.0.into()
         };
         let silent = view.state.members().map(|member| member.id).filter(is_silent).collect();
-        let facts = Facts { wall: crate::clock::wall(), silent };
+        let (cluster, wall) = (view.clock.cluster_time(crate::clock::now()), crate::clock::wall());
+        let facts = Facts { now: data_planner::Now { cluster, wall }, silent };
         let predict = move |host: Host| wire::Host {
             name: host.name.to_string(),
             costs: host_loss::costs(&view, &facts, &host).into_iter().map(to_wire).collect(),

@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, path::Path, time::Duration};
 
 use agent_core::{ActionError, ContainerId, SIGTERM, Started, StopSignal};
 use error_chain::chain;
-use model::{Assignment, Name, OnPartition, ReplicaId, Timestamp};
+use model::{Assignment, Name, ReplicaId, Timestamp};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
 use super::{clean::is_of, mount_errors};
@@ -27,14 +27,6 @@ pub(crate) const KEPT_ATTEMPT: u32 = 0;
 /// The size of a log file. Large enough to look back, and small enough that a container cannot fill the disk.
 pub(super) const LOG_BYTES: u64 = 10 << 20;
 const LOG_FILES: u32 = 3;
-
-/// Whether the keepers kill the replica's containers when the lease expires.
-fn needs_lease(assignment: &Assignment) -> bool {
-    match assignment.template.on_partition {
-        OnPartition::Continue => false,
-        OnPartition::Stop => true,
-    }
-}
 
 impl Host {
     /// Starts a container.
@@ -80,7 +72,10 @@ impl Host {
                 max_files: LOG_FILES,
                 is_exact: assignment.attempt.is_some() && id.container == assignment.template.main.name,
             },
-            deadline: needs_lease(assignment).then(|| self.config.lease_path()),
+            deadline: assignment
+                .template
+                .lease_extension()
+                .map(|extension| runtime::Deadline { file: self.config.lease_path(), delay_ms: extension.0 }),
             init: startable.init,
             open_input: container.is_some_and(|container| container.open_input),
         };

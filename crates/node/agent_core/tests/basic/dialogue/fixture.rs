@@ -120,6 +120,7 @@ fn template(options: &[&str]) -> ReplicaTemplate {
             "base" => *base = ms(),
             "max" => *max = ms(),
             "partition" if value == "stop" => template.on_partition = OnPartition::Stop,
+            "failover" => template.failover = Some(model::Failover { after: ms(), ..Default::default() }),
             "volume" | "shared" => template.main.mounts.push(Mount::Volume {
                 name: name(value),
                 target: format!("/{value}"),

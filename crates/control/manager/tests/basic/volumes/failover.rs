@@ -1,0 +1,131 @@
+//! Projects with `failover`, and the placement of volumes that depend on each other.
+
+use manager::host_loss::{self, Facts};
+use model::{Desired, FeatureLevel, NodeId};
+
+use super::{Test, assert_contains};
+use crate::script::Script;
+
+/// Returns a cluster with three servers, three nodes and a destination.
+fn cluster() -> Test {
+    let (mut test, level) = (Test { script: Script::new(), requests: 0 }, FeatureLevel::NEWEST.0);
+    test.run("servers 3");
+    (1..=3).for_each(|server| drop(test.run(&format!("install {server} level {level}; tick 30"))));
+    (1..=3).for_each(|node| drop(test.run(&format!("hello n{node} level={level}"))));
+    test.set_up_backups();
+    test
+}
+
+/// Returns a cluster whose services are on n1, and have just been backed up.
+fn deployed(services: &str) -> Test {
+    let mut test = cluster();
+    test.run(&format!(
+        "cordon # n2; cordon # n3; apply # {services}; uncordon # n2; uncordon # n3; advance 600s"
+    ));
+    assert!(!test.complete_tasks().is_empty());
+    test
+}
+
+fn restores(test: &Test) -> usize {
+    test.view().state.backups().restores().count()
+}
+
+fn volume_nodes(test: &Test) -> Vec<u64> {
+    test.view().state.volumes().iter().map(|volume| volume.current.node.0).collect()
+}
+
+#[test]
+fn the_setting_of_a_namespace_restores_all_volumes_on_one_node_after_the_lease() {
+    let mut test =
+        deployed("namespace:default failover=300s + db volume=data + app volume=files after=db + web");
+    let has_setting = test.view().state.services().map(|service| service.spec.template.failover.is_some());
+    assert_eq!(Vec::from_iter(has_setting), [true, true, false]);
+    test.lose(1, 270);
+    assert_eq!((restores(&test), test.nodes("db")), (0, vec![1]));
+    assert!(test.nodes("web").iter().any(|node| *node != 1));
+
+    test.run("advance 25s");
+    assert_eq!(restores(&test), 2);
+    assert!(test.view().state.replicas_on(NodeId(1)).all(|replica| replica.desired == Desired::Stopped));
+    test.complete_tasks();
+    assert!(matches!(volume_nodes(&test)[..], [2, 2] | [3, 3]), "{:?}", volume_nodes(&test));
+}
+
+#[test]
+fn backups_are_due_twice_within_the_limit_and_an_older_one_is_a_problem_before_and_after_the_loss() {
+    let mut test = deployed("db volume=data failover=300s");
+    test.run("advance 120s");
+    assert_eq!(test.complete_tasks().len(), 1);
+    test.run("advance 280s");
+    assert!(!test.problems().contains("volume-data"));
+    test.run("advance 30s");
+    assert_contains(
+        &test.problems(),
+        "it would not fail over, but wait for its node: the last backup of data.1 lacks",
+    );
+
+    test.lose(1, 400);
+    assert_eq!(restores(&test), 0);
+    assert_contains(
+        &test.problems(),
+        "`maxBackupAge` allows 5m; `wharf backup recover-host n1` accepts that loss",
+    );
+}
+
+#[test]
+fn a_shorter_time_does_not_shorten_the_lease_of_a_running_writer() {
+    let mut test = deployed("db volume=data failover=300s");
+    test.lose(1, 0);
+    test.run("apply # db volume=data failover=60s; advance 200s");
+    assert_eq!(restores(&test), 0);
+    test.run("advance 100s");
+    assert_eq!(restores(&test), 1);
+}
+
+#[test]
+fn a_cache_without_backups_begins_empty() {
+    let mut test = deployed("db volume=data failover=60s + cache volume=cache backup=off failover=60s");
+    test.lose(1, 70);
+    test.complete_tasks();
+    assert!(!volume_nodes(&test).contains(&1), "{:?}", volume_nodes(&test));
+}
+
+#[test]
+fn the_prediction_names_the_waiting_time_the_restore_and_the_age() {
+    let mut test = deployed("db volume=data failover=300s");
+    test.run("advance 60s");
+    let (view, now) = (test.view(), test.script.cluster.now);
+    let facts = Facts { now: data_planner::Now { cluster: now, wall: now }, ..Facts::default() };
+    let host = host_loss::hosts(&view.state).into_iter().find(|host| host.name.as_str() == "n1").unwrap();
+    let texts =
+        Vec::from_iter(host_loss::costs(view, &facts, &host).into_iter().map(|cost| cost.text)).join("\n");
+    assert_contains(&texts, "returns to its last backup after 5m0s, and a restore of");
+    assert_contains(&texts, "since its last backup, 1m0s ago");
+}
+
+#[test]
+fn is_refused_without_backups_and_with_one_server() {
+    let mut test = Test::without_service();
+    assert_contains(&test.run("apply # db volume=data failover=60s"), "run `wharf backup setup` first");
+    test.set_up_backups();
+    assert_contains(&test.run("apply # db volume=data failover=60s"), "needs three servers");
+    assert_eq!(test.view().state.services().count(), 0);
+}
+
+#[test]
+fn is_refused_for_a_folder_of_a_host() {
+    let output = cluster().run("apply # db pinned=/srv/db failover=60s");
+    assert_contains(&output, "cannot take /srv/db to another host");
+}
+
+#[test]
+fn new_volumes_of_dependent_services_share_a_node_if_it_has_room() {
+    let mut test = cluster();
+    test.run("apply # db volume=a + cache shared=b + app volume=c after=web + web after=db after=cache");
+    test.run("tick; tick");
+    assert!(matches!(volume_nodes(&test)[..], [a, b, c] if a == b && b == c), "{:?}", volume_nodes(&test));
+
+    let mut test = cluster();
+    test.run("apply # db volume=a + app volume=b");
+    assert!(matches!(volume_nodes(&test)[..], [a, b] if a != b), "{:?}", volume_nodes(&test));
+}
