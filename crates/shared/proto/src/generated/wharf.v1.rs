@@ -4160,6 +4160,9 @@ pub struct BackupVolumeRequest {
     /// Reads the part from an off-site backup.
     #[prost(message, optional, tag = "4")]
     pub backup: ::core::option::Option<BackupChoice>,
+    /// Reads the part from another copy than the current one. Needs feature level 24.
+    #[prost(fixed64, optional, tag = "5")]
+    pub copy: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupVolumeResponse {

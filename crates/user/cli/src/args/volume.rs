@@ -34,6 +34,9 @@ pub enum Volume {
         /// Path in the volume
         #[arg(default_value = ".")]
         path: String,
+        /// Read another copy than the current one, by its id from `wharf volume describe`
+        #[arg(long, value_name = "ID", value_parser = copy_id)]
+        copy: Option<CopyId>,
         #[command(flatten)]
         list: ListOptions,
     },
@@ -46,6 +49,9 @@ pub enum Volume {
         path: String,
         /// Local folder that gets the copy
         folder: PathBuf,
+        /// Read another copy than the current one, by its id from `wharf volume describe`
+        #[arg(long, value_name = "ID", value_parser = copy_id)]
+        copy: Option<CopyId>,
     },
     /// Copy a pinned folder of a host into a volume, which its services then use instead
     Convert {

@@ -59,11 +59,18 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         }
         BackupVerb::Files { name, path, at, list } => {
             let key = backed_up_keys(client, global, &name).await?.remove(0);
-            files::list(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &list).await?;
+            files::list(client, Files(&key, files::Source::Backup(at.at.unwrap_or_default())), &path, &list)
+                .await?;
         }
         BackupVerb::Cp { name, path, folder, at } => {
             let key = backed_up_keys(client, global, &name).await?.remove(0);
-            files::copy(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &folder).await?;
+            files::copy(
+                client,
+                Files(&key, files::Source::Backup(at.at.unwrap_or_default())),
+                &path,
+                &folder,
+            )
+            .await?;
         }
         BackupVerb::Restore { names, target: Some(_), .. } if names.len() > 1 => {
             return Err(

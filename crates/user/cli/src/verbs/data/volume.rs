@@ -62,11 +62,16 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let present = if replace { import::Present::Replace } else { import::Present::Refuse };
             import::run(client, &key, &folder, node, present).await?;
         }
-        Volume::Files { name, path, list: options } => {
+        Volume::Files { name, path, copy, list: options } => {
             let key = find(client, global, &name).await?.volume.key;
-            files::list(client, files::Files(&key, None), &path, &options).await?;
+            let source = copy.map_or(files::Source::Present, files::Source::Copy);
+            files::list(client, files::Files(&key, source), &path, &options).await?;
         }
-        Volume::Cp { name, path, folder } => {
+        Volume::Cp { name, path, folder, copy: Some(id) } => {
+            let key = find(client, global, &name).await?.volume.key;
+            files::copy(client, files::Files(&key, files::Source::Copy(id)), &path, &folder).await?;
+        }
+        Volume::Cp { name, path, folder, copy: None } => {
             let key = find(client, global, &name).await?.volume.key;
             files::fetch(client, global, &key, &path, &folder).await?;
         }

@@ -172,7 +172,8 @@ impl Move<'_> {
 
 /// Uses the tar of the host, which restores all kinds of files with their owners and attributes.
 async fn unpack(client: &mut Client, key: &VolumeKey, folder: &Path) -> Result<(), Failure> {
-    let mut archive = files::read(client, files::Files(key, None), Default::default()).await?;
+    let mut archive =
+        files::read(client, files::Files(key, files::Source::Present), Default::default()).await?;
     let mut tar = Command::new("tar")
         .args(["-xpif", "-", "--numeric-owner", "--xattrs", "--xattrs-include=*", "-C"])
         .arg(folder)

@@ -5,7 +5,7 @@
 //! the data while the service runs, and stops the replica for the last changes.
 
 use manager::{Request, RequestError, View, VolumeError, VolumeRequest, explain_conflict};
-use model::{FeatureLevel, VolumeCopy, VolumeKey};
+use model::{CopyId, FeatureLevel, VolumeCopy, VolumeKey};
 use proto::v1::{self, Reason, open, relay_frame::Frame};
 use store::Rejected;
 use supervision::contain;
@@ -44,9 +44,13 @@ impl Control {
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
         let missing = || RequestError::Rejected(vec![Rejected::NoVolume(key.clone())]);
         let present = present.ok_or_else(missing).map_err(request_error)?;
-        if let Some(conflict) = explain_conflict(reported(&view), &key) {
-            return Err(request_error(VolumeError::Conflict(conflict).into()));
-        }
+        let present = match asked.copy.map(CopyId).filter(|id| *id != present.id) {
+            Some(id) => other_copy(&view, &key, id)?,
+            None => match explain_conflict(reported(&view), &key) {
+                Some(conflict) => return Err(request_error(VolumeError::Conflict(conflict).into())),
+                None => present,
+            },
+        };
         let Some(report) = view.observed.node(present.node).filter(|_| view.observed.is_ready(present.node))
         else {
             let node = view.state.node_name(present.node);
@@ -62,8 +66,9 @@ impl Control {
                 "the agent of the volume's node is too old to read single files",
             ));
         }
-        let needs_snapshot =
-            report.level < FeatureLevel::FROZEN_BACKUPS && view.state.slot_users(&key).next().is_some();
+        let needs_snapshot = report.level < FeatureLevel::FROZEN_BACKUPS
+            && asked.copy.is_none()
+            && view.state.slot_users(&key).next().is_some();
 
         let (control, (opened, is_open)) = (self.clone(), oneshot::channel());
         // A task of its own also discards the snapshot if the user disconnects.
@@ -110,6 +115,23 @@ impl Control {
         self.wait_for_copy(key, copy).await?;
         Ok(copy)
     }
+}
+
+/// Returns a complete copy that is not the current one, if its files can be read.
+fn other_copy(view: &View, key: &VolumeKey, id: CopyId) -> Result<VolumeCopy, Status> {
+    if id.is_host_folder() {
+        return Err(Status::failed_precondition(format!(
+            "copy {id} is a folder of its host; read it there, or adopt it"
+        )));
+    }
+    let kept =
+        view.state.volumes().get(key).into_iter().flat_map(|volume| &volume.kept).map(|kept| kept.copy);
+    let held = reported(view).held(key).filter(|(_, held)| !held.is_partial).map(|(copy, _)| copy);
+    held.chain(kept).find(|copy| copy.id == id).ok_or_else(|| {
+        Status::not_found(format!(
+            "volume {key} has no complete copy {id}; see `wharf volume describe {key}`"
+        ))
+    })
 }
 
 /// Forwards an archive from a node to the user.

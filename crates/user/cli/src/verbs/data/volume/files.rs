@@ -4,7 +4,7 @@ use std::{io, path::Path, time::Instant};
 
 use bytes::Bytes;
 use client::{Client, display, levels::require_level, text::one_line};
-use model::{FeatureLevel, Timestamp, VolumeKey};
+use model::{CopyId, FeatureLevel, Timestamp, VolumeKey};
 use prost::Message as _;
 use proto::v1;
 use serde_json::{Value as Json, json};
@@ -19,8 +19,15 @@ use crate::{
     verbs::containers::cp::archive::Chunks,
 };
 
-/// The files of a volume: the present ones, or those in a backup.
-pub struct Files<'a>(pub &'a VolumeKey, pub Option<v1::BackupChoice>);
+pub struct Files<'a>(pub &'a VolumeKey, pub Source);
+
+/// One state of a volume.
+pub enum Source {
+    Present,
+    /// A copy that is not the current one, such as that of a host which has returned after a failover.
+    Copy(CopyId),
+    Backup(v1::BackupChoice),
+}
 
 pub async fn list(
     client: &mut Client,
@@ -64,7 +71,7 @@ pub async fn fetch(
     to: &Path,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    copy(client, Files(key, None), path, to).await?;
+    copy(client, Files(key, Source::Present), path, to).await?;
     let translate = || manifests::translate_if_valid(global, &ProjectFiles::default(), &[]);
     let Some(input) = compose::is_folder_volume(&key.name).then(translate).flatten() else { return Ok(()) };
     let mut folders = input.projects.iter().flat_map(|project| &project.data_folders);
@@ -88,7 +95,7 @@ pub async fn record_fetch(client: &mut Client, key: &VolumeKey, path: &str, bega
     let record = async {
         let fetch_age_ms = began.elapsed().as_millis().try_into().ok();
         let part = v1::VolumePart { path: normalized(path), only_list: true, fetch_age_ms };
-        read(client, Files(key, None), part).await?.message().await.map_err(Failure::from)
+        read(client, Files(key, Source::Present), part).await?.message().await.map_err(Failure::from)
     };
     if let Err(failure) = record.await {
         warn_of(&[format!(
@@ -135,7 +142,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 pub async fn await_readable(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
     let mut list = read(
         client,
-        Files(key, None),
+        Files(key, Source::Present),
         v1::VolumePart { path: String::new(), only_list: true, fetch_age_ms: None },
     )
     .await?;
@@ -149,12 +156,16 @@ pub async fn read(
     part: v1::VolumePart,
 ) -> Result<Streaming<v1::BackupVolumeResponse>, Failure> {
     require_level(client, FeatureLevel::KEPT_FILES, "access to single files of volumes").await?;
-    let request = v1::BackupVolumeRequest {
-        volume: Some(from.0.into()),
-        live: false,
-        part: Some(part),
-        backup: from.1,
-    };
+    let mut request =
+        v1::BackupVolumeRequest { volume: Some(from.0.into()), part: Some(part), ..Default::default() };
+    match from.1 {
+        Source::Present => {}
+        Source::Copy(id) => {
+            require_level(client, FeatureLevel::PROJECT_FAILOVER, "--copy").await?;
+            request.copy = Some(id.0);
+        }
+        Source::Backup(choice) => request.backup = Some(choice),
+    }
     Ok(client.backup_volume(request).await?.into_inner())
 }
 
