@@ -45,6 +45,11 @@ impl Destination {
         value.filter(|value| !["none", "0"].contains(value))
     }
 
+    /// Returns the host and the port, which aliases and accounts have in common.
+    pub(super) fn machine(&self) -> String {
+        format!("{} {}", self.setting("hostname").unwrap_or(&self.name), self.setting("port").unwrap_or("22"))
+    }
+
     /// Returns whether the host is reached without a jump host or a proxy command.
     pub fn is_direct(&self) -> bool {
         self.proxy_command().is_none()

@@ -5,8 +5,9 @@
 //!
 //! - `destination`: the options of `ssh`. `program`: its messages during a login.
 //! - `shared`: the connection to each host that commands share for ten minutes.
-//! - `tunnel`: TLS to the server.
+//! - `tunnel`: TLS to the server. `budget`: the pauses after failed logins.
 
+mod budget;
 mod destination;
 mod program;
 mod shared;

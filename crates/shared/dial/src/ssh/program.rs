@@ -61,6 +61,14 @@ impl Ssh {
         said.extend(&self.said);
         as_text(&said)
     }
+
+    /// Classifies the messages of a failed `ssh`, which has the same exit code for all failures.
+    pub fn error_of(said: &str) -> io::Error {
+        match said.starts_with("ssh: connect to host") {
+            true => io::Error::new(io::ErrorKind::HostUnreachable, said),
+            false => io::Error::other(said),
+        }
+    }
 }
 
 impl Drop for Ssh {

@@ -59,6 +59,7 @@ pub(crate) async fn connect(
             Err(_) => destination.abandon(),
         }
     }
+    destination.take_turn()?;
     let limit = async {
         let logged_in = async {
             while !destination.is_connected() {
@@ -68,10 +69,12 @@ pub(crate) async fn connect(
         let _ = timeout(LOGIN_TIMEOUT, logged_in).await;
         sleep(HANDSHAKE_TIMEOUT).await;
     };
-    tokio::select! {
+    let result = tokio::select! {
         result = tunnel.open(login) => result,
         () = limit => Err(io::Error::new(io::ErrorKind::TimedOut, "the server on that host does not answer")),
-    }
+    };
+    destination.record_login(result.as_ref().err());
+    result
 }
 
 /// Abandons wharf's own shared connection if the attempt is cancelled after a silence, so that only one command waits for a
@@ -134,11 +137,7 @@ impl Tunnel<'_> {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error),
             Err(error) => Err(match ssh.errors(self.destination).await {
                 said if said.is_empty() => error,
-                // `ssh` has the same exit code for all failures.
-                said if said.starts_with("ssh: connect to host") => {
-                    io::Error::new(io::ErrorKind::HostUnreachable, said)
-                }
-                said => io::Error::other(said),
+                said => Ssh::error_of(&said),
             }),
         }
     }

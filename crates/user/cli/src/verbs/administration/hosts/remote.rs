@@ -246,6 +246,7 @@ impl Remote {
 
     async fn start(&self, script: &str, input: &[u8]) -> Result<Script, Failure> {
         let host = Destination::of(&self.destination).await;
+        host.wait_for_turn().await;
         let mut command = host.command(&[], Login::Attended);
         command.arg(format!("{}sh -c {}", self.sudo, shell_word(&format!("echo; {script}"))));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -276,14 +277,16 @@ impl Remote {
             ssh.child.wait().await
         };
         let status = self.unless_lost(&host, end).await?.or_fail("cannot wait for ssh")?;
-        let failure = match status.code() {
-            Some(0) => {
-                return Ok(String::from_utf8_lossy(&printed).lines().last().unwrap_or_default().to_owned());
-            }
-            Some(SSH_FAILED) | None => self.connection_failure(),
-            Some(_) => Failure::new(format!("a step on {} has failed", self.destination)),
-        };
+        if status.success() {
+            host.record_login(None);
+            return Ok(String::from_utf8_lossy(&printed).lines().last().unwrap_or_default().to_owned());
+        }
         let said = ssh.errors(&host).await;
+        let (failure, of_ssh) = match status.code() {
+            Some(SSH_FAILED) | None => (self.connection_failure(), Some(Ssh::error_of(&said))),
+            Some(_) => (Failure::new(format!("a step on {} has failed", self.destination)), None),
+        };
+        host.record_login(of_ssh.as_ref());
         Err(failure.because(if said.is_empty() { status.to_string() } else { said.replace("error: ", "") }))
     }
 
