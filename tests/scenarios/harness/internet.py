@@ -91,7 +91,8 @@ def start_cluster(wharf: Path, hosts: Sequence[int] = HOSTS) -> Cluster:
 class Cloudflare(BaseHTTPRequestHandler):
     """The zone cf.example.net, after https://developers.cloudflare.com/api/. The name servers get its records.
 
-    `server.blocked_until` begins a rate limit, and `server.outages` is the number of error pages to send.
+    `server.blocked_until` begins a rate limit, and `server.outages` is the number of error pages to send. As in the
+    free plan, the zone has room for 200 records, and more than 1,200 requests in five minutes block all for that long.
     """
 
     ZONE = "cf.example.net"
@@ -103,6 +104,7 @@ class Cloudflare(BaseHTTPRequestHandler):
         tls.load_cert_chain("https.pem", "key")
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         server.records, server.blocked_until, server.outages, server.limited = {}, 0, 0, 0
+        server.requests = []
         threading.Thread(target=server.serve_forever, daemon=True).start()
         return server
 
@@ -134,6 +136,8 @@ class Cloudflare(BaseHTTPRequestHandler):
             return self.refuse(400, 81058, "An identical record already exists.")
         if new["ttl"] < 60 or not new["name"].endswith(f".{self.ZONE}"):
             return self.refuse(400, 1004, "DNS Validation Error")
+        if len(self.server.records) >= 200:
+            return self.refuse(400, 81045, "Record quota exceeded.")
         new["id"] = uuid.uuid4().hex
         update("example.net", "add {name}. {ttl} {type} {content}".format(**new))
         # Proxied records have the TTL "automatic".
@@ -144,6 +148,9 @@ class Cloudflare(BaseHTTPRequestHandler):
         url, records = urlsplit(self.path), self.server.records
         body, query = self.rfile.read(int(self.headers.get("Content-Length", 0))), dict(parse_qsl(url.query))
         time.sleep(0.15)  # The latency of the real API.
+        self.server.requests.append(now := time.monotonic())
+        if now > self.server.blocked_until and sum(now - it < 300 for it in self.server.requests) > 1_200:
+            self.server.blocked_until = now + 300
         match self.command, url.path.removeprefix("/client/v4/").split("/"):
             case _ if self.headers["Authorization"] != f"Bearer {API_TOKEN}":
                 self.refuse(403, 9109, "Invalid access token")

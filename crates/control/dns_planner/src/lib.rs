@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - Only names with the mark of this cluster change, unless a user adopts them. The mark is written first.
-//! - Addresses are added before others are removed, and a name in use never loses all of them.
+//! - A name in use never loses all its addresses.
+//! - Names whose records may have a lost host never wait for the provider's budget of requests. All other work does.
 //! - The hosts and the names are stored before their records change, so another leader continues. Only timers are lost
 //!   with a leader, which delays each step and never brings one forward.
 
@@ -19,6 +20,7 @@ use std::{
     net::IpAddr,
 };
 
+use backoff::Backoff;
 use model::{
     ClusterId, HostName, KeptZone, Millis, RecordState, Timestamp, ZoneName, ZoneSettings, ZoneStatus,
 };
@@ -55,6 +57,8 @@ struct Memory {
     since: Timestamp,
     due_at: Timestamp,
     is_current: bool,
+    /// The number of failures in a row since the hosts or the settings have changed.
+    failures: u32,
     /// The target of its CNAME record at the last reading.
     alias: Option<String>,
 }
@@ -117,20 +121,31 @@ impl Planner {
             if self.names.get(name).is_none_or(|memory| memory.claim != claim) {
                 self.names.insert(
                     name.clone(),
-                    Memory { claim, since: now, due_at: now, is_current: false, alias: None },
+                    Memory { claim, since: now, due_at: now, is_current: false, failures: 0, alias: None },
                 );
             }
         }
         status
     }
 
-    /// Returns the names to read from the provider.
-    pub fn due(&self, zone: &KeptZone, now: Timestamp) -> Vec<HostName> {
+    /// Returns the names to read from the provider: all urgent ones, and up to `spare` others. Those that have failed
+    /// least come first.
+    pub fn due(&self, zone: &KeptZone, spare: usize, now: Timestamp) -> Vec<HostName> {
         if self.awaits_first_host(zone) {
             return Vec::new();
         }
-        let names = zone.status.names.iter().map(|it| &it.name);
-        names.filter(|name| self.names.get(name).is_some_and(|it| it.due_at <= now)).cloned().collect()
+        let (mut urgent, mut others) = (Vec::new(), Vec::new());
+        for ZoneName { name, is_own, .. } in &zone.status.names {
+            let Some(memory) = self.names.get(name).filter(|it| it.due_at <= now) else { continue };
+            if (*is_own && !memory.is_current) || is_adopted(zone, name) {
+                urgent.push(name.clone());
+            } else {
+                others.push((memory.failures, memory.due_at, name));
+            }
+        }
+        others.sort();
+        urgent.extend(others.into_iter().take(spare).map(|(_, _, name)| name.clone()));
+        urgent
     }
 
     /// Plans all names together, because the mark of a successor on one of them stops the edits of all.
@@ -140,12 +155,11 @@ impl Planner {
         read: Vec<(HostName, Result<Found, String>)>,
         now: Timestamp,
     ) -> Vec<Plan> {
-        let KeptZone { settings, status } = zone;
-        let is_adopted =
-            |name: &HostName| status.generation != settings.generation && settings.adopted.contains(name);
-        let others =
-            read.iter().filter(|(name, _)| !is_adopted(name)).filter_map(|(_, found)| found.as_ref().ok());
-        let successor = others.filter_map(|found| records::successor(settings, found)).next();
+        let others = read
+            .iter()
+            .filter(|(name, _)| !is_adopted(zone, name))
+            .filter_map(|(_, found)| found.as_ref().ok());
+        let successor = others.filter_map(|found| records::successor(&zone.settings, found)).next();
         if self.successor.is_none() && successor.is_some() {
             self.successor = successor;
             self.outdate_all(now);
@@ -156,7 +170,7 @@ impl Planner {
             }
         }
         let plan = |(name, found): (HostName, Result<Found, String>)| {
-            let claim = if is_adopted(&name) { Claim::Adopted } else { self.names.get(&name)?.claim };
+            let claim = if is_adopted(zone, &name) { Claim::Adopted } else { self.names.get(&name)?.claim };
             Some(match found {
                 Ok(found) => records::plan(zone, name, claim, &found, self.successor, &self.own_addresses),
                 Err(_) if claim == Claim::Unused && !zone.keeps(&name) => {
@@ -177,8 +191,9 @@ impl Planner {
                 self.names.remove(&name);
                 continue;
             };
-            memory.due_at = now + pause_after(result.state);
             memory.is_current = result.state != RecordState::Failed;
+            memory.failures = if memory.is_current { 0 } else { memory.failures.saturating_add(1) };
+            memory.due_at = now + pause_after(&result, memory.failures);
             status.names.push(result);
         }
         status.names.sort_by(|one, other| one.name.cmp(&other.name));
@@ -200,15 +215,25 @@ impl Planner {
 
     fn outdate_all(&mut self, now: Timestamp) {
         self.current_since = None;
-        self.names.values_mut().for_each(|memory| (memory.due_at, memory.is_current) = (now, false));
+        for memory in self.names.values_mut() {
+            (memory.due_at, memory.is_current, memory.failures) = (now, false, 0);
+        }
     }
 }
 
+/// Whether a user has just asked to replace the records of a name. That request lasts for one round.
+fn is_adopted(KeptZone { settings, status }: &KeptZone, name: &HostName) -> bool {
+    status.generation != settings.generation && settings.adopted.contains(name)
+}
+
 /// Returns the time until a name is read again. Cloudflare allows 1,200 requests in five minutes, and a read takes two.
-fn pause_after(state: RecordState) -> Millis {
-    Millis::from_secs(match state {
-        RecordState::Pending | RecordState::Failed => 10,
-        RecordState::Foreign => 120,
-        RecordState::Kept | RecordState::Unused | RecordState::Alias => 600,
-    })
+fn pause_after(result: &ZoneName, failures: u32) -> Millis {
+    match result.state {
+        RecordState::Failed => {
+            Millis::from(Backoff::from_secs(10, if result.is_own { 60 } else { 300 }).pause_after(failures))
+        }
+        RecordState::Pending => Millis::from_secs(10),
+        RecordState::Foreign => Millis::from_secs(120),
+        RecordState::Kept | RecordState::Unused | RecordState::Alias => Millis::from_secs(600),
+    }
 }

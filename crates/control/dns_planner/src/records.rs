@@ -229,11 +229,20 @@ fn edits(zone: &KeptZone, Found { records, wildcard }: &Found) -> Vec<Edit> {
         .iter()
         .filter(|it| matches!(it.data, Data::Alias(_)) || it.mark().is_some() && it.data != mark);
     edits.extend(obstacles.cloned().map(Edit::Remove));
+    let first_address = edits.len();
     edits.extend(wanted.iter().filter_map(|address| add(Data::Address(*address), is_proxied)));
     edits.extend(records.iter().filter_map(|record| match wanted.contains(&record.address()?) {
         true if record.is_proxied || record.ttl_seconds == ttl_seconds => None,
         true => Some(Edit::SetTtl(Record { ttl_seconds, ..record.clone() })),
         false => Some(Edit::Remove(record.clone())),
     }));
+    // A full zone refuses additions, which must not keep a lost host in the records. So a removal precedes them if another
+    // address of its family stays.
+    let staying = Vec::from_iter(records.iter().filter_map(Record::address).filter(|it| wanted.contains(it)));
+    let has_substitute = |old: IpAddr| staying.iter().any(|it| it.is_ipv4() == old.is_ipv4());
+    edits[first_address..].sort_by_key(|edit| match edit {
+        Edit::Remove(record) => !record.address().is_some_and(has_substitute),
+        Edit::Add(_) | Edit::SetTtl(_) => true,
+    });
     edits
 }

@@ -43,6 +43,11 @@ struct World {
     claims: BTreeMap<HostName, Claim>,
     provider: BTreeMap<HostName, Vec<Record>>,
     is_provider_down: bool,
+    /// Whether the provider refuses new records.
+    is_full: bool,
+    /// The number of names in each round for which the provider has requests to spare.
+    spare: usize,
+    reads: usize,
     edits: Vec<Edit>,
     now: Timestamp,
 }
@@ -67,6 +72,9 @@ impl World {
             claims: [(name(SHOP), Claim::Wanted)].into(),
             provider: [(name(SHOP), records)].into(),
             is_provider_down: false,
+            is_full: false,
+            spare: usize::MAX,
+            reads: 0,
             edits: Vec::new(),
             now: Timestamp(1_000),
         }
@@ -88,10 +96,11 @@ impl World {
                 health: health.clone(),
             });
             self.zone.status = self.planner.observe(&self.zone, hosts.collect(), &self.claims, self.now);
-            let due = self.planner.due(&self.zone, self.now);
+            let due = self.planner.due(&self.zone, self.spare, self.now);
+            self.reads += due.len();
             let read = due.into_iter().map(|name| (name.clone(), self.read(&name))).collect();
             let plans = self.planner.plan(&self.zone, read, self.now);
-            plans.iter().for_each(|plan| self.execute(plan));
+            let plans = plans.into_iter().map(|plan| self.execute(plan)).collect();
             self.zone.status = self.planner.finish(&self.zone, plans, self.now);
             self.now = self.now + Millis::from_secs(1);
         }
@@ -105,11 +114,12 @@ impl World {
     }
 
     /// Checks the order of the edits too.
-    fn execute(&mut self, plan: &Plan) {
+    fn execute(&mut self, plan: Plan) -> Plan {
         let records = self.provider.entry(plan.name.clone()).or_default();
         let has = |records: &[Record], kind: fn(&Data) -> bool| records.iter().any(|it| kind(&it.data));
         for edit in &plan.edits {
             match edit {
+                Edit::Add(_) if self.is_full => return Plan::failed(&self.zone, plan.name.clone(), "full"),
                 Edit::Add(new) => records.push(new.clone()),
                 Edit::SetTtl(new) => {
                     *records.iter_mut().find(|it| it.data == new.data).unwrap() = new.clone()
@@ -128,6 +138,7 @@ impl World {
             }
         }
         self.edits.extend(plan.edits.clone());
+        plan
     }
 
     fn set(&mut self, changes: &[(u8, Health)]) {
@@ -187,7 +198,8 @@ fn a_drained_host_is_absent_one_ttl_after_the_provider_has_removed_it() {
     let mut world = World::settled();
     world.is_provider_down = true;
     world.set(&[(2, DRAINED)]);
-    world.expect_after(100, &[1, 2, 3]);
+    // The attempts are after 0, 10, 30, 70 and 130 seconds.
+    world.expect_after(130, &[1, 2, 3]);
     assert_eq!((world.listing(2), world.state(SHOP)), (HostListing::Leaving, Some(RecordState::Failed)));
     world.is_provider_down = false;
     world.expect_after(1, &[1, 3]);
@@ -195,6 +207,33 @@ fn a_drained_host_is_absent_one_ttl_after_the_provider_has_removed_it() {
     assert_eq!(world.listing(2), HostListing::Leaving);
     world.run(1);
     assert_eq!(world.listing(2), HostListing::Absent);
+}
+
+#[test]
+fn names_that_do_not_fit_are_retried_ever_more_rarely() {
+    let mut world = World::settled();
+    (world.is_full, world.reads) = (true, 0);
+    world.claims.insert(name("new.example.com"), Claim::Wanted);
+    world.run(300);
+    assert_eq!((world.reads, world.state("new.example.com")), (5, Some(RecordState::Failed)));
+    world.is_full = false;
+    world.run(11);
+    assert_eq!(world.hosts_of("new.example.com"), [1, 2, 3]);
+}
+
+#[test]
+fn a_lost_host_leaves_a_full_zone_without_spare_requests() {
+    let mut world = World::settled();
+    (world.is_full, world.spare, world.reads) = (true, 0, 0);
+    world.claims.insert(name("new.example.com"), Claim::Wanted);
+    world.run(1_000);
+    assert_eq!(world.reads, 0);
+    // The address of the new host does not fit.
+    world.set(&[(4, good(4))]);
+    world.expect_after(100, &[1, 2, 3]);
+    assert_eq!(world.state(SHOP), Some(RecordState::Failed));
+    world.set(&[(2, SILENT)]);
+    world.expect_after(11, &[1, 3]);
 }
 
 #[test]

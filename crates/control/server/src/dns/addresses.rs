@@ -21,6 +21,14 @@ enum Client<'a> {
     Rfc2136(&'a UpdateServer),
 }
 
+/// Returns the number of names that may be read and edited now without using up the requests that a failover needs.
+pub(crate) fn spare_names(zone: &DnsZone) -> usize {
+    match zone.provider {
+        DnsProvider::Cloudflare(_) => cloudflare::spare_names(),
+        DnsProvider::Rfc2136(_) => usize::MAX,
+    }
+}
+
 impl<'a> Provider<'a> {
     pub(crate) async fn open(zone: &'a DnsZone, roots: Option<&str>) -> Result<Provider<'a>, String> {
         let client = match &zone.provider {

@@ -1,6 +1,9 @@
 //! Records through version 4 of Cloudflare's API (<https://developers.cloudflare.com/api/>).
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::VecDeque,
+    time::{Duration, SystemTime},
+};
 
 use dns_planner::records::{self, Data, Edit, mark_name};
 use error_chain::one_line;
@@ -9,8 +12,9 @@ use hyper::{
     header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER},
 };
 use model::{DnsZone, HostName};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Change, Record, TTL_SECONDS};
 use crate::https;
@@ -20,6 +24,34 @@ const MAX_PAGES: u64 = 20;
 /// Cloudflare blocks a token for this long after 1,200 requests in the same time.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 const PERMISSIONS: &str = "the API token needs the permissions Zone:Read and DNS:Edit for the zone";
+/// The part of those requests that work without urgency may use. The rest is left for failovers and the user's dashboard.
+const ROUTINE_REQUESTS: usize = 600;
+/// The cost of a new name on three hosts with IPv6: up to seven reads and seven writes.
+const REQUESTS_PER_NAME: usize = 14;
+
+/// Cloudflare counts for each user, so all zones, tokens and challenges share one budget.
+static BUDGET: Mutex<Budget> = Mutex::new(Budget { sent: VecDeque::new() });
+
+struct Budget {
+    /// The times of the requests that still count.
+    sent: VecDeque<Instant>,
+}
+
+impl Budget {
+    fn count(&mut self, now: Instant) {
+        self.sent.retain(|at| now - *at < MAX_PAUSE);
+        self.sent.push_back(now);
+    }
+
+    fn spare_names(&self, now: Instant) -> usize {
+        let used = self.sent.iter().filter(|at| now - **at < MAX_PAUSE).count();
+        ROUTINE_REQUESTS.saturating_sub(used) / REQUESTS_PER_NAME
+    }
+}
+
+pub(super) fn spare_names() -> usize {
+    BUDGET.lock().spare_names(Instant::now())
+}
 
 struct Api<'a> {
     http: registry::Http,
@@ -137,6 +169,7 @@ impl Api<'_> {
             let request = request.header(AUTHORIZATION, format!("Bearer {}", self.token));
             let request = request.header(CONTENT_TYPE, "application/json").body(body.to_owned().into());
             let request = request.map_err(|_| "the API token or the URL has invalid characters")?;
+            BUDGET.lock().count(Instant::now());
             let response = self.http.send(request, MAX_BODY_BYTES).await;
             response.map_err(|problem| https::describe(&problem, "wharf proxy configure --acme-ca"))
         };
@@ -158,5 +191,20 @@ impl Api<'_> {
             matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN).then_some(PERMISSIONS);
         let details: String = errors.chain(advice).flat_map(|text| ["; ", text]).collect();
         Err(one_line(&format!("Cloudflare answers {status}{details}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routine_work_stops_at_half_of_the_limit_and_continues_five_minutes_later() {
+        let (now, mut budget) = (Instant::now(), Budget { sent: VecDeque::new() });
+        while budget.spare_names(now) > 0 {
+            (0..REQUESTS_PER_NAME).for_each(|_| budget.count(now));
+        }
+        assert_eq!(budget.sent.len(), 588);
+        assert_eq!([299, 300].map(|later| budget.spare_names(now + Duration::from_secs(later))), [0, 42]);
     }
 }

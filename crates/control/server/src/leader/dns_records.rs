@@ -20,7 +20,7 @@ use super::Leader;
 use crate::{
     agents::proxies::{self, Answer},
     clock,
-    dns::addresses::Provider,
+    dns::addresses::{Provider, spare_names},
     tasks::Subtasks,
 };
 
@@ -82,7 +82,9 @@ async fn round(
     let status =
         planner.observe(&zone, hosts, &dns_planner::claims(&view.state, &zone.settings), clock::now());
     store(leader, &mut zone, status).await?;
-    let due = planner.due(&zone, clock::now());
+    let zones = &view.state.routing().settings().acme.zones;
+    let spare = zones.iter().find(|it| it.name == zone.settings.zone).map_or(usize::MAX, spare_names);
+    let due = planner.due(&zone, spare, clock::now());
     let done = if due.is_empty() { Vec::new() } else { reconcile(leader, planner, view, &zone, due).await };
     let status = planner.finish(&zone, done, clock::now());
     store(leader, &mut zone, status).await
