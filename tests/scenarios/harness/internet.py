@@ -89,13 +89,13 @@ def start_cluster(wharf: Path, hosts: Sequence[int] = HOSTS) -> Cluster:
 
 
 class Cloudflare(BaseHTTPRequestHandler):
-    """The zone cf.example.net, after https://developers.cloudflare.com/api/. The name servers get its records.
+    """The zone bücher.example.net, after https://developers.cloudflare.com/api/. The name servers get its records.
 
     `server.blocked_until` begins a rate limit, and `server.outages` is the number of error pages to send. As in the
     free plan, the zone has room for 200 records, and more than 1,200 requests in five minutes block all for that long.
     """
 
-    ZONE = "cf.example.net"
+    ZONE = "xn--bcher-kva.example.net"
     URL = f"https://{PRIMARY}:8443/client/v4"
 
     @classmethod
@@ -127,6 +127,8 @@ class Cloudflare(BaseHTTPRequestHandler):
 
     def page(self, objects: list[dict], query: dict) -> None:
         found = [it for it in objects if it["name"] == query.get("name", it["name"])]
+        # Zones have their names in Unicode.
+        found = [it if "type" in it else it | {"name": it["name"].encode().decode("idna")} for it in found]
         page, size = int(query.get("page", 1)), int(query.get("per_page", 20))
         info = {"page": page, "per_page": size, "total_count": len(found), "total_pages": -(-len(found) // size)}
         self.answer(found[(page - 1) * size : page * size], result_info=info)

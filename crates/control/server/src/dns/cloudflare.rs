@@ -106,7 +106,7 @@ impl<'a> Zone<'a> {
             tokio::try_join!(self.api.list(&self.path, name.as_str()), self.api.list(&self.path, &mark))?;
         let read = |it: &Value| {
             let content = it["content"].as_str()?;
-            let data = match (it["type"].as_str()?, it["name"] == mark) {
+            let data = match (it["type"].as_str()?, has_name(it, &mark)) {
                 ("A" | "AAAA", false) => Data::Address(content.parse().ok()?),
                 ("CNAME", false) => Data::Alias(content.trim_end_matches('.').to_ascii_lowercase()),
                 ("TXT", true) => Data::Text(content.trim_matches('"').to_owned()),
@@ -153,7 +153,7 @@ impl Api<'_> {
             let answer =
                 self.call(Method::GET, &format!("{path}?name={name}&per_page=50&page={page}"), "").await?;
             all.extend(
-                answer["result"].as_array().into_iter().flatten().filter(|it| it["name"] == name).cloned(),
+                answer["result"].as_array().into_iter().flatten().filter(|it| has_name(it, name)).cloned(),
             );
             if answer["result_info"]["total_pages"].as_u64().is_none_or(|last| page >= last) {
                 break;
@@ -194,9 +194,26 @@ impl Api<'_> {
     }
 }
 
+/// Checks an object that Cloudflare has found for a name. It returns international labels in Unicode instead of Punycode.
+fn has_name(object: &Value, name: &str) -> bool {
+    let listed = object["name"].as_str().unwrap_or_default();
+    let is_same =
+        |(listed, asked): (&str, &str)| listed == asked || (!listed.is_ascii() && asked.starts_with("xn--"));
+    listed.split('.').count() == name.split('.').count()
+        && listed.split('.').zip(name.split('.')).all(is_same)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn international_names_match_in_both_forms() {
+        let listed =
+            ["xn--bcher-kva.example", "bücher.example", "books.example", "bücher.test", "bücher.example.a"];
+        let matches = listed.map(|name| has_name(&json!({"name": name}), "xn--bcher-kva.example"));
+        assert_eq!(matches, [true, true, false, false, false]);
+    }
 
     #[test]
     fn routine_work_stops_at_half_of_the_limit_and_continues_five_minutes_later() {
