@@ -86,7 +86,7 @@ pub(super) fn well_known(address: &str) -> Option<Format> {
         Some(Format::Slack)
     } else if is_at("api.telegram.org") {
         Some(Format::Telegram)
-    } else if is_at("webhook.office.com") {
+    } else if is_at("api.powerplatform.com") || is_at("logic.azure.com") || is_at("webhook.office.com") {
         Some(Format::Teams)
     } else if host.starts_with("ntfy.") {
         Some(Format::Ntfy)
@@ -155,6 +155,11 @@ mod tests {
             ("https://discord.com/api/webhooks/1/a/slack", Some(Format::Slack)),
             ("https://user:password@ntfy.example.test/a", Some(Format::Ntfy)),
             ("https://api.telegram.org/bot1:a/sendMessage?chat_id=2", Some(Format::Telegram)),
+            (
+                "https://default0a.1b.environment.api.powerplatform.com:443/powerautomate/a",
+                Some(Format::Teams),
+            ),
+            ("https://prod-1.westeurope.logic.azure.com:443/workflows/a", Some(Format::Teams)),
             ("https://hc-ping.com/a", Some(Format::Ping)),
             ("https://notdiscord.com/hooks.slack.com", None),
             ("smtps://a:b@mail.test", Some(Format::Email)),
