@@ -33,7 +33,7 @@ impl Mail<'_> {
     pub(super) async fn send(&self, connector: &Http) -> Result<String, Failure> {
         let server = Server::parse(&self.receiver.address)
             .map_err(|invalid| Failure::new(Cause::Refused, invalid.to_string()))?;
-        let stream = connector.connect(&server.uri).await.map_err(|error| unconnected(&error))?;
+        let stream = connector.connect(&server.uri).await.map_err(|error| unreached(&server, &error))?;
         // Hosts often have no full name, and servers refuse a short one.
         let name = match stream.local_addr().map_err(|error| self.failure(Step::Greeting, error.into()))?.ip()
         {
@@ -132,9 +132,41 @@ impl Mail<'_> {
     }
 }
 
+/// Describes a failed connection. Providers such as DigitalOcean drop all packets to the usual ports of mail.
+fn unreached(server: &Server, error: &ConnectError) -> Failure {
+    let mut failure = unconnected(error);
+    let is_usual_port = matches!(server.uri.port_u16(), Some(25 | 465 | 587));
+    if is_usual_port && matches!(error, ConnectError::Timeout(_) | ConnectError::Tcp { .. }) {
+        failure.reason.push_str(
+            "; many providers block the outgoing ports 25, 465 and 587, so try smtp://USER:PASSWORD@HOST:2525",
+        );
+    }
+    failure
+}
+
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 fn client<S: Stream>(stream: S) -> SmtpClient<S> {
     SmtpClient { stream, timeout: Duration::MAX }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::SecretText;
+
+    use super::*;
+
+    #[test]
+    fn silence_at_a_usual_port_suggests_port_2525() {
+        let dropped = std::io::Error::from(std::io::ErrorKind::TimedOut);
+        let error = ConnectError::Tcp { server: String::new(), source: Box::new(dropped) };
+        let addresses =
+            ["smtps://mail.test", "smtp://mail.test", "smtp+plain://mail.test", "smtp://mail.test:2525"];
+        let has_advice = addresses.map(|address| {
+            let server = Server::parse(&SecretText(address.to_owned())).unwrap();
+            unreached(&server, &error).reason.contains("2525")
+        });
+        assert_eq!(has_advice, [true, true, true, false]);
+    }
 }
