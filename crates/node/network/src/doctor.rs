@@ -247,7 +247,10 @@ fn ipv6() -> Check {
 }
 
 /// Checks whether other networks of this host use addresses of replicas, or have too small an MTU.
-fn host_networks(replicas: Subnet) -> Vec<Check> {
+fn host_networks(range: Subnet) -> Vec<Check> {
+    // Nodes get the first free subnets, and a /16 has those of 128 nodes. Services take only single addresses from the
+    // rest of the range, so networks there stay reachable, such as DigitalOcean's 10.114.0.0/20.
+    let replicas = Subnet::containing(range.network(), range.prefix().max(16)).unwrap_or(range);
     let is_ours = |link: &link::Link| link.is_our_bridge() || link.is_our_tunnel();
     let looked = Socket::open(netlink::Protocol::Route).and_then(|mut socket| {
         let overlaps = host::overlaps(&mut socket, replicas, is_ours)?;

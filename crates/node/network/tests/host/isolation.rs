@@ -225,11 +225,21 @@ fn the_doctor_passes_on_this_host_and_leaves_nothing() {
         assert_eq!(bad.collect::<Vec<_>>(), Vec::<&network::Check>::new());
         assert_eq!(checks.len(), 15, "{checks:#?}");
         assert_eq!(crate::test_host::links(), Vec::<String>::new());
-        ip("route add 10.80.0.0/16 via 192.0.2.9");
+        // A private network of DigitalOcean is in the range, but not among the subnets of nodes.
+        ip("route add 10.114.0.0/20 via 192.0.2.9");
+        let checks = network::doctor(Subnet::PRIVATE_QUARTER);
+        assert_eq!(
+            checks.iter().find(|check| check.name == "addresses").unwrap().status,
+            network::Status::Ok
+        );
+        ip("route add 10.64.16.0/20 via 192.0.2.9");
         ip("link set out0 mtu 1300");
         let checks = network::doctor(Subnet::PRIVATE_QUARTER);
         let told = |name| checks.iter().find(|check| check.name == name).map(|check| check.detail.as_str());
-        assert!(told("addresses").unwrap().contains("reaches 10.80.0.0/16 through out0"), "{checks:#?}");
+        assert!(
+            told("addresses").unwrap().contains("reaches 10.64.16.0/20 through out0, and"),
+            "{checks:#?}"
+        );
         assert_eq!(told("mtu"), Some("out0 has an MTU of 1300; at least 1340 are needed"));
         run("nft", "add table ip docker");
         run("nft", "add chain ip docker FORWARD { type filter hook forward priority 0 ; policy drop ; }");
