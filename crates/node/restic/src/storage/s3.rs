@@ -17,6 +17,7 @@ use http::{Method, Request, Response, Uri, request::Builder};
 use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quick_xml::{Reader, events::Event};
 use registry::{Config, ConnectError, Http, Problem, Proxies};
 use rustic_core::jiff::{SignedDuration, Timestamp};
 use tokio::runtime::{self, Runtime};
@@ -215,11 +216,12 @@ impl Bucket {
         loop {
             let body = self.send(Request::get(format!("/{bucket}?{page}{query}")), Bytes::new())?;
             let text = String::from_utf8_lossy(body.as_deref().unwrap_or_default());
-            let Some((text, _)) = text.split_once("</ListBucketResult>") else { return Ok(None) };
-            for object in text.split("<Contents>").skip(1) {
+            // This checks the whole listing, so that none of its objects is missed.
+            let Some(text) = elements(&text, "ListBucketResult").next() else { return Ok(None) };
+            for object in elements(text, "Contents") {
                 let key = element(object, "Key").and_then(|key| key.strip_prefix(prefix));
                 let size = element(object, "Size").and_then(|size| size.parse().ok());
-                objects.push(key.map(str::to_owned).zip(size).ok_or_else(invalid_listing)?);
+                objects.push(key.map(unescape).zip(size).ok_or_else(invalid_listing)?);
             }
             if element(text, "IsTruncated") != Some("true") {
                 return Ok(Some(objects));
@@ -281,9 +283,7 @@ fn redirected(url: &str, response: &Response<Bytes>) -> Option<String> {
 }
 
 fn unescape(xml: &str) -> String {
-    let text =
-        xml.replace("&quot;", "\"").replace("&#34;", "\"").replace("&apos;", "'").replace("&#39;", "'");
-    text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
+    quick_xml::escape::unescape(xml).map_or_else(|_| xml.to_owned(), |text| text.into_owned())
 }
 
 fn encode(text: &str) -> String {
@@ -292,7 +292,25 @@ fn encode(text: &str) -> String {
 
 /// Returns the text of the first XML element with this name, unless it is empty.
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split('<').next().filter(|text| !text.is_empty())
+    elements(xml, name).next().filter(|text| !text.is_empty())
+}
+
+/// Returns the escaped contents of the XML elements with this name, up to the first one that is malformed.
+fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
+    let xml = xml.trim_start_matches('\u{feff}');
+    let mut reader = Reader::from_str(xml);
+    std::iter::from_fn(move || {
+        loop {
+            match reader.read_event().ok()? {
+                Event::Start(tag) if tag.local_name().into_inner() == name => {
+                    let content = reader.read_to_end(tag.name()).ok()?;
+                    return xml.get(content.start as usize..content.end as usize);
+                }
+                Event::Eof => return None,
+                _ => {}
+            }
+        }
+    })
 }
 
 fn region_of(host: &str) -> &str {
@@ -341,6 +359,18 @@ fn temporary_reason(problem: &Problem) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn xml_may_have_attributes_comments_and_character_references() {
+        let xml = "\u{feff}<?xml version=\"1.0\"?>\n<ListBucketResult xmlns=\"a\"><!-- <Contents> --><Prefix/>\
+                   <Contents id=\"1\"><Key>a&#x2B;&amp;b</Key></Contents>\
+                   <Contents><Key >c</Key ></Contents></ListBucketResult>";
+        let listing = elements(xml, "ListBucketResult").next().unwrap();
+        let keys = elements(listing, "Contents").filter_map(|object| element(object, "Key"));
+        assert_eq!(Vec::from_iter(keys.map(unescape)), ["a+&b", "c"]);
+        assert_eq!(element(listing, "Prefix"), None);
+        assert_eq!(element(xml.trim_end_matches("</ListBucketResult>"), "ListBucketResult"), None);
+    }
 
     #[test]
     fn redirects_keep_the_query_and_never_leave_tls() {
