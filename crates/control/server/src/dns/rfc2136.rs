@@ -1,6 +1,7 @@
 //! Dynamic updates (RFC 2136), signed with TSIG (RFC 8945).
 //!
-//! The signatures of answers are not checked, and queries have none. A forged answer cannot choose the data of a record.
+//! An update succeeds only if its answer is signed too. Queries have no signatures, because keys are often allowed only
+//! to update. A forged answer to a query cannot choose the data of a record.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -25,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const FUDGE_SECONDS: u16 = 300;
 /// The types of the records of routes.
 const KINDS: &str = "A, AAAA and TXT";
+const HEADER_BYTES: usize = 12;
+const TYPE_TSIG: &[u8] = &[0, 250];
+const CLASS_ANY_AND_TTL: &[u8] = &[0, 255, 0, 0, 0, 0];
 
 pub(super) async fn change(
     server: &UpdateServer,
@@ -147,10 +151,16 @@ async fn update<'a>(
     *packet.opcode_mut() = OPCODE::Update;
     (packet.answers, packet.name_servers) = (prerequisites, changes);
     let mut message = packet.build_bytes_vec().map_err(|error| chain(&error))?;
-    sign(&mut message, server, &hmac::Key::new(algorithm, &key), clock::wall().0 / 1_000);
+    let key = hmac::Key::new(algorithm, &key);
+    let mac = sign(&mut message, server, &key, clock::wall().0 / 1_000);
     let address = server.address.as_str();
     let answer = send(address, &message).await?;
-    match answer.get(..12).map(header_buffer::rcode) {
+    match answer.get(..HEADER_BYTES).map(header_buffer::rcode) {
+        Some(Ok(RCODE::NoError | RCODE::YXRRSET))
+            if verify(&answer, server, &key, mac.as_ref()).is_none() =>
+        {
+            Err(format!("the answer of {address} has no valid signature of the key {}", server.key_name))
+        }
         Some(Ok(RCODE::NoError)) => Ok(true),
         Some(Ok(RCODE::YXRRSET)) => Ok(false),
         Some(Ok(code)) => {
@@ -198,13 +208,10 @@ fn explain(answer: &[u8], server: &UpdateServer, zone: &str, kinds: &str) -> Str
     }
 }
 
-/// Appends the only additional record of a message (RFC 8945, sections 4.2 and 4.3.3).
-fn sign(message: &mut Vec<u8>, server: &UpdateServer, key: &hmac::Key, unix_seconds: u64) {
-    const TYPE_TSIG: &[u8] = &[0, 250];
-    const CLASS_ANY_AND_TTL: &[u8] = &[0, 255, 0, 0, 0, 0];
+/// Appends the only additional record of a message, and returns its MAC (RFC 8945, sections 4.2 and 4.3.3).
+fn sign(message: &mut Vec<u8>, server: &UpdateServer, key: &hmac::Key, unix_seconds: u64) -> hmac::Tag {
     const NO_ERROR_OR_OTHER_DATA: &[u8] = &[0; 4];
     const ADDITIONAL_COUNT: usize = 11;
-    let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
     let name = encode_name(&server.key_name);
     let method =
         [&encode_name(&server.algorithm), &unix_seconds.to_be_bytes()[2..], &FUDGE_SECONDS.to_be_bytes()]
@@ -214,11 +221,103 @@ fn sign(message: &mut Vec<u8>, server: &UpdateServer, key: &hmac::Key, unix_seco
     let data = [&method[..], &sized(mac.as_ref()), &message[..2], NO_ERROR_OR_OTHER_DATA].concat();
     message.extend([&name[..], TYPE_TSIG, CLASS_ANY_AND_TTL, &sized(&data)].concat());
     message[ADDITIONAL_COUNT] = 1;
+    mac
+}
+
+/// Returns `None` unless an answer ends with a valid TSIG record (RFC 8945, sections 4.3 and 5.4).
+///
+/// Its MAC includes that of the request, whose time the server has checked. So an old answer cannot be replayed.
+fn verify(answer: &[u8], server: &UpdateServer, key: &hmac::Key, request_mac: &[u8]) -> Option<()> {
+    const TIME_AND_FUDGE_BYTES: usize = 8;
+    let count = |at: usize| answer.get(at..at + 2).map(|it| u16::from_be_bytes([it[0], it[1]]));
+    let other_additional = count(10)?.checked_sub(1)?;
+    let mut last = answer.get(HEADER_BYTES..)?;
+    for _ in 0..count(4)? {
+        last = after_name(last)?.get(4..)?;
+    }
+    for _ in (0..count(6)?).chain(0..count(8)?).chain(0..other_additional) {
+        last = split_sized(after_name(last)?.get(8..)?)?.1;
+    }
+    let (data, _) = split_sized(after_name(last)?.strip_prefix(TYPE_TSIG)?.strip_prefix(CLASS_ANY_AND_TTL)?)?;
+    let (time, rest) = after_name(data)?.split_at_checked(TIME_AND_FUDGE_BYTES)?;
+    let (mac, rest) = split_sized(rest)?;
+    let (original_id, error_and_other_data) = rest.split_at_checked(2)?;
+    let signed: [&[u8]; 10] = [
+        &sized(request_mac),
+        original_id,
+        &answer[2..10],
+        &other_additional.to_be_bytes(),
+        &answer[HEADER_BYTES..answer.len() - last.len()],
+        &encode_name(&server.key_name),
+        CLASS_ANY_AND_TTL,
+        &encode_name(&server.algorithm),
+        time,
+        error_and_other_data,
+    ];
+    hmac::verify(key, &signed.concat(), mac).ok()
+}
+
+/// Skips a name, which ends with an empty label or with a pointer (RFC 1035, section 4.1.4).
+fn after_name(mut bytes: &[u8]) -> Option<&[u8]> {
+    loop {
+        match *bytes.first()? {
+            0 => return bytes.get(1..),
+            0xc0.. => return bytes.get(2..),
+            length => bytes = bytes.get(1 + usize::from(length)..)?,
+        }
+    }
+}
+
+/// Puts the length in front of a field.
+fn sized(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u16).to_be_bytes()[..], bytes].concat()
+}
+
+/// Returns a field that begins with its length, and the bytes after it.
+fn split_sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk::<2>()?;
+    rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
 }
 
 fn encode_name(name: &str) -> Vec<u8> {
     name.split('.')
         .chain([""])
-        .flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()))
+        .flat_map(|label| {
+            [label.len() as u8].into_iter().chain(label.bytes().map(|it| it.to_ascii_lowercase()))
+        })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
+
+    use super::*;
+
+    /// The MAC of an update, and Knot's answer to it.
+    const REQUEST_MAC: &str = "KslRBGysZSuU+20N56d4WI1bTq2B5CQxtRN1hOcaOmE=";
+    const ANSWER: &str = "AAeoAAABAAAAAAABBGNvcnAAAAYAAQNrZXkEY29ycAAA+gD/AAAAAAA9C2htYWMtc2hhMjU2AAAAazoOvwEsACALg0xN\
+                          oHgfYHD4uqIoL3glRIk7jfluaer616l4JHg8UgAHAAAAAA==";
+
+    #[test]
+    fn only_the_unchanged_answer_to_this_request_is_valid() {
+        let server = UpdateServer {
+            address: String::new(),
+            key_name: "key.corp".to_owned(),
+            algorithm: "hmac-sha256".to_owned(),
+        };
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &[1; 33]);
+        let is_valid = |answer: &[u8], mac: &[u8]| verify(answer, &server, &key, mac).is_some();
+        let (answer, mac) = (STANDARD.decode(ANSWER).unwrap(), STANDARD.decode(REQUEST_MAC).unwrap());
+        assert!(is_valid(&answer, &mac));
+        // Other servers compress the name of the key, which is at 22..32.
+        assert!(is_valid(&[&answer[..26], &[0xc0, 12][..], &answer[32..]].concat(), &mac));
+
+        assert!(!is_valid(&answer, &[0; 32]));
+        assert!((0..answer.len()).all(|end| !is_valid(&answer[..end], &mac)));
+        let (mut other_code, mut unsigned) = (answer.clone(), answer[..22].to_vec());
+        other_code[3] = 7;
+        unsigned[11] = 0;
+        assert!(!is_valid(&other_code, &mac) && !is_valid(&unsigned, &mac));
+    }
 }
