@@ -40,6 +40,9 @@ pub enum BackupVerb {
     /// Show the last and the next backup of everything, with progress and failures
     Status(ListOptions),
     /// Make a backup now, and wait for it
+    #[command(after_help = "Examples:
+  wharf backup now                back up everything
+  wharf backup now shop/db-data   back up one volume")]
     Now {
         /// Volumes, such as db-data or shop/db-data. By default, everything
         #[arg(value_name = "VOLUME", add = completion::volumes())]
@@ -79,6 +82,9 @@ pub enum BackupVerb {
         at: At,
     },
     /// Return volumes to a backup; their present data is kept for a day
+    #[command(after_help = super::choices::restore("Examples:
+  wharf backup restore shop/db-data --at 2h                return to the data of two hours ago
+  wharf backup restore shop/db-data --as staging/db-data   look at the newest backup first"))]
     Restore {
         /// Volumes, such as db-data or shop/db-data. Name all volumes of a replica to restore them together
         #[arg(required = true, value_name = "VOLUME", add = completion::volumes())]
@@ -107,6 +113,8 @@ pub enum BackupVerb {
         names: Vec<Target>,
     },
     /// Restore the volumes of a lost host on other nodes, and remove its node and server
+    #[command(after_help = super::choices::restore("Example:
+  wharf backup recover-host host-3"))]
     RecoverHost {
         /// Name of the node
         #[arg(add = completion::nodes())]
@@ -115,6 +123,8 @@ pub enum BackupVerb {
         recovery: Recovery,
     },
     /// Bring a lost cluster back into this empty one
+    #[command(after_help = super::choices::restore("Example:
+  wharf backup recover-cluster /mnt/nas/wharf --key wharf-recovery.key"))]
     RecoverCluster {
         #[command(flatten)]
         destination: Destination,

@@ -68,7 +68,7 @@ fn read_image(text: &str) -> Result<(Target, String), String> {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "Examples:
+#[command(after_help = super::choices::deploy("Examples:
   wharf apply -f web.yaml --wait        deploy and wait for the result of the rollout
   wharf apply -f compose.yaml --wait    build and deploy a Compose project
   wharf apply -f manifests/ --dry-run   show what the manifests of a folder would change
@@ -82,7 +82,7 @@ Exit codes:
   2  invalid manifest                   6  no node can run a replica
   3  rolled back                        7  superseded by another change
  10  rollout awaits promotion          11  deployed, but a route does not work
-Ctrl-C stops waiting (exit code 130); the rollout continues.")]
+Ctrl-C stops waiting (exit code 130); the rollout continues."))]
 pub struct Apply {
     #[command(flatten)]
     pub manifests: ManifestFiles,
@@ -291,6 +291,8 @@ impl Scale {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
+#[command(after_help = super::choices::restart("Example:
+  wharf restart web --wait"))]
 pub struct Restart {
     #[command(flatten)]
     pub services: SeveralServices,
@@ -315,6 +317,9 @@ pub enum Rollout {
         stale: Stale,
     },
     /// List the revisions of a service, or without one the releases, with their results and authors
+    #[command(after_help = "Examples:
+  wharf rollout history web   list the revisions of a service
+  wharf rollout history       list the releases of the namespace")]
     History {
         #[command(flatten)]
         service: OptionalService,
@@ -324,6 +329,10 @@ pub enum Rollout {
         stale: Stale,
     },
     /// Roll back to an earlier revision, or take back a release
+    #[command(after_help = "Examples:
+  wharf rollout undo web --wait      return to the previous revision
+  wharf rollout undo web --to 7      return to a revision of `wharf rollout history web`
+  wharf rollout undo web --release   take back the whole deploy that last changed web")]
     Undo {
         #[command(flatten)]
         service: OptionalService,

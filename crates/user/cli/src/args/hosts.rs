@@ -93,6 +93,8 @@ pub struct Reboot {
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = "Example:
+  wharf cluster upgrade --dry-run   show the plan; without the option, the hosts get this version")]
 pub struct Upgrade {
     /// Destinations of ssh for the hosts that `wharf host ls` shows without one, or that you reach otherwise
     #[arg(value_name = "HOST", value_parser = destination)]

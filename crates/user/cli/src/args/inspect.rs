@@ -50,7 +50,11 @@ pub struct Get {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "The same as `wharf get replicas`.")]
+#[command(after_help = "The same as `wharf get replicas`.
+
+Examples:
+  wharf ps web   list the replicas of a service
+  wharf ps -A    list those of all namespaces")]
 pub struct Ps {
     #[command(flatten)]
     pub objects: SelectedObjects,

@@ -8,6 +8,7 @@ mod audit;
 pub mod backups;
 mod block;
 mod change;
+mod choices;
 mod cluster;
 mod cluster_selection;
 pub(crate) mod completion;
@@ -274,6 +275,8 @@ pub enum Verb {
     /// Create or update services and other objects from manifests or Compose files
     Apply(Apply),
     /// Show the changes that applying manifests would make
+    #[command(after_help = "Example:
+  wharf diff -f compose.yaml")]
     Diff(Diff),
     /// Write a building block into the project in this folder, such as a replicated PostgreSQL
     Add {
@@ -299,6 +302,9 @@ pub enum Verb {
     /// List the problems of the cluster and of all namespaces, or of the one in -n
     ///
     /// Exits with 0 if there are none, with 12 if all are warnings, and with 13 if one is critical.
+    #[command(after_help = "Examples:
+  wharf status           list all problems
+  wharf status -n shop   list those of one project")]
     Status(OutputFormat),
     /// Open the dashboard in a browser, or publish it under a route
     #[command(alias = "dashboard")]
@@ -325,6 +331,8 @@ pub enum Verb {
     #[command(hide = true)]
     Rm(Rm),
     /// Set the number of replicas of a service
+    #[command(after_help = "Example:
+  wharf scale web 3")]
     Scale(Scale),
     /// Print the logs of services and jobs
     Logs(Logs),
@@ -357,6 +365,9 @@ pub enum Verb {
     #[command(subcommand)]
     Proxy(Proxy),
     /// List events
+    #[command(after_help = "Examples:
+  wharf events web                       list the recent events of a service
+  wharf events --timeline --since 12h    list the deploys, problems and repairs of the night")]
     Events(Events),
     /// List who has changed what, and which requests were refused
     Audit(Audit),

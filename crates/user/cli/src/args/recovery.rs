@@ -65,11 +65,11 @@ pub struct Backup {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "Example:
+#[command(after_help = super::choices::restore("Example:
   wharf cluster restore /backup/monday --backup-key /root/backup.key --advertise 10.0.0.1:7400
   wharf server                                        start the restored cluster
 
-The previous servers must never be started again. Agents that reach the new server keep their replicas running.")]
+The previous servers must never be started again. Agents that reach the new server keep their replicas running."))]
 pub struct Restore {
     /// Backup file to restore
     #[arg(value_name = "FILE")]
@@ -86,12 +86,12 @@ pub struct Restore {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "Example:
+#[command(after_help = super::choices::restore("Example:
   systemctl stop wharf-server                         on the remaining server
   wharf cluster recover
   systemctl start wharf-server                        it has quorum alone; new servers can join
 
-The other servers must never be started again, because they could form a second cluster with the same identity.")]
+The other servers must never be started again, because they could form a second cluster with the same identity."))]
 pub struct Recover {
     /// Data folder of the remaining server, which must be stopped
     #[arg(long, value_name = "DIR", default_value = "/var/lib/wharf/server")]

@@ -127,8 +127,10 @@ pub enum Volume {
     },
     /// Replace the data with that of a backup
     #[command(
-        after_help = "The archive is a tar file, optionally compressed with gzip or zstd. The replica continues with the present \
-                            data until the restored data is complete. The earlier data is kept for a day."
+        after_help = super::choices::restore("The archive is a tar file, optionally compressed with gzip or zstd. The replica continues with the present \
+                            data until the restored data is complete. The earlier data is kept for a day.\n\n\
+                            Example:\n  \
+                            wharf volume restore shop/db-data db.tar.zst")
     )]
     Restore {
         /// Name, such as db-data, db-data.2 or shop/db-data

@@ -14,11 +14,16 @@ use crate::args::{
 
 #[derive(Clone, Debug, Default, ClapArgs)]
 #[command(
-    after_help = "The exit codes are those of `wharf apply --wait`. Without -d, the command then follows the logs \
+    after_help = crate::args::choices::deploy("Examples:
+  wharf up -d            deploy the project in this folder
+  wharf up -d web        deploy one service with its dependencies
+  wharf up -d --atomic   take back all changes if the deploy fails
+
+The exit codes are those of `wharf apply --wait`. Without -d, the command then follows the logs \
 until all containers have ended. Ctrl-C ends that, and the services continue to run.
 
 `wharf up` builds all images, and waits until the replicas are ready. Like Docker, `wharf compose up` builds only \
-missing images, runs ended scripts again, and waits only for the start of a new service."
+missing images, runs ended scripts again, and waits only for the start of a new service.")
 )]
 #[group(id = "up_options")]
 pub struct Up {
@@ -206,7 +211,11 @@ pub struct Scale {
 }
 
 #[derive(Clone, Debug, Default, ClapArgs)]
-#[command(after_help = "A service stops after those that depend on it, which are deleted with it.")]
+#[command(after_help = "A service stops after those that depend on it, which are deleted with it.
+
+Examples:
+  wharf down      delete the services, and keep their data
+  wharf down -v   delete their volumes too")]
 pub struct Down {
     #[command(flatten)]
     pub services: Services,

@@ -28,6 +28,8 @@ pub enum Lifecycle {
         wait_timeout: u32,
     },
     /// Stop containers and start them again, with their files
+    #[command(after_help = crate::args::choices::restart("Example:
+  wharf compose restart web"))]
     Restart {
         #[command(flatten)]
         services: Services,
