@@ -14,6 +14,9 @@ env:
   RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
 
 jobs:
+  check:
+    uses: ./.github/workflows/check.yml
+
   hosts:
     strategy:
       matrix:
@@ -52,7 +55,7 @@ jobs:
         with: {name: "files-${{ matrix.platform }}", path: target/published}
 
   publish:
-    needs: platforms
+    needs: [check, platforms]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
