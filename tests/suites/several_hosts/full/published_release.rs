@@ -53,6 +53,10 @@ mod needs_release {
         sh(
             "dpkg-deb -x files/*_amd64.deb package; cmp package/usr/bin/wharf /run/hosts/1/root/usr/local/bin/wharf",
         );
+        for folder in ["/srv/files", "/srv/package/usr/share/doc/wharf"] {
+            let notices = fs::read_to_string(format!("{folder}/THIRD-PARTY-NOTICES")).expect("the notices");
+            assert!(notices.contains("crates/rustls/") && notices.contains("--- zstd/LICENSE"), "{folder}");
+        }
     }
 }
 
