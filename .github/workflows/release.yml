@@ -67,3 +67,21 @@ jobs:
         with: {pattern: files-*, merge-multiple: true, path: target/published}
       - run: deploy/releasing/index target/published
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/published/*
+
+  # Homebrew installs formulae only from taps. The variable names a repository such as OWNER/homebrew-tap.
+  tap:
+    needs: publish
+    if: vars.HOMEBREW_TAP != '' && !contains(github.ref_name, '-')
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          repository: ${{ vars.HOMEBREW_TAP }}
+          token: ${{ secrets.HOMEBREW_TAP_TOKEN }}
+      - run: curl -fsSL --retry 5 --create-dirs -o Formula/wharf.rb "$RELEASE_URL/wharf.rb"
+      - run: |
+          git config user.name 'github-actions[bot]'
+          git config user.email '41898282+github-actions[bot]@users.noreply.github.com'
+          git add Formula/wharf.rb
+          git diff --cached --quiet || git commit -m "wharf $GITHUB_REF_NAME"
+          git push
