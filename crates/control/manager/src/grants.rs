@@ -65,13 +65,16 @@ impl<'a> GrantCheck<'a> {
         GrantError::of(self.of_volume(&key.namespace, &key.name, Extent::InUse).collect())
     }
 
-    /// Also refuses a host folder that no service pins, because its path cannot be compared with the grants.
+    /// Also refuses a host folder that no service pins, unless the volume records a path that the grants cover.
     pub fn content_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
-        let templates = self.state.services_in(&key.namespace).flat_map(|user| self.in_use(user));
-        let is_pinned = templates.flat_map(ReplicaTemplate::host_folders).any(|it| *it.volume == key.name);
+        let is_covered = self.pinned_path(key).is_some()
+            || self.exclusive_path(key).is_some_and(|path| {
+                let used = FolderUse { path: path.to_owned(), read_only: true, create: false };
+                self.state.is_granted(&key.namespace, &Grant::HostPath(used))
+            });
         // The backups of a folder outlive its volume.
         let was_folder = model::volume_names::is_host_path(&key.name);
-        if !is_pinned && self.state.volumes().get(key).map_or(was_folder, |it| it.is_host_folder()) {
+        if !is_covered && self.state.volumes().get(key).map_or(was_folder, |it| it.is_host_folder()) {
             return Err(GrantError::HostFolder(key.clone()));
         }
         self.volume(key)
@@ -79,18 +82,30 @@ impl<'a> GrantCheck<'a> {
 
     /// Also refuses to replace the files of an exclusive folder without a grant to write there.
     pub fn replacement_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
-        if let Some(path) = self.state.volumes().get(key).and_then(|volume| volume.exclusive_path.clone()) {
-            let needed = Grant::HostPath(FolderUse { path: path.clone(), read_only: false, create: false });
-            if !self
-                .state
-                .settings_of(&key.namespace)
-                .and_then(|it| it.allowance.grants.as_ref())
-                .is_some_and(|it| it.covers(&needed))
-            {
-                return Err(GrantError::Replacement(path));
-            }
+        if self.exclusive_path(key).is_some() {
+            self.filling_of(key)?;
         }
         self.volume(key)
+    }
+
+    /// Refuses to put a copy into a host folder, unless its path is known and has a grant to write there.
+    pub(crate) fn filling_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
+        let path = self.exclusive_path(key).or_else(|| self.pinned_path(key));
+        let path = path.ok_or_else(|| GrantError::UnknownFolder(key.clone()))?;
+        let used = FolderUse { path: path.to_owned(), read_only: false, create: false };
+        match self.state.is_granted(&key.namespace, &Grant::HostPath(used)) {
+            true => Ok(()),
+            false => Err(GrantError::Replacement(path.to_owned())),
+        }
+    }
+
+    fn exclusive_path(&self, key: &VolumeKey) -> Option<&str> {
+        self.state.volumes().get(key)?.exclusive_path.as_deref()
+    }
+
+    fn pinned_path<'s>(&'s self, key: &'s VolumeKey) -> Option<&'s str> {
+        let templates = self.state.services_in(&key.namespace).flat_map(|user| self.in_use(user));
+        Some(templates.flat_map(ReplicaTemplate::host_folders).find(|it| *it.volume == key.name)?.path)
     }
 
     /// Refuses to delete everything in a namespace if a service of another role beyond the grants would be affected.

@@ -208,6 +208,16 @@ pub enum VolumeError {
     )]
     FolderNested(String),
     #[error(
+        "that would also replace the files of volume {other} on node {node}: delete its services and run `wharf volume \
+         rm {other}` first, which keeps the files"
+    )]
+    FolderShared { node: Name, other: VolumeKey },
+    #[error(
+        "service {service} can write to {path}, and would run while its files are replaced: delete it or scale it to 0 \
+         first"
+    )]
+    FolderWritten { path: String, service: ServiceKey },
+    #[error(
         "{path} on node {node} belongs to namespace {}: deploy from a copy of the project in another folder. To pass \
          the folder on, delete the services there and run `wharf volume rm {owner}`, which keeps its files. To share \
          it, mount it as `hostPath` in Compose, or without `exclusive`", .owner.namespace

@@ -34,6 +34,10 @@ pub enum GrantError {
         "the role ci may replace the files in {0} only with a grant to write there; ask an admin for `grants.hostPaths`"
     )]
     Replacement(String),
+    #[error(
+        "{0} is a folder of a host, whose files the role ci may replace only while a service within the grants mounts it"
+    )]
+    UnknownFolder(model::VolumeKey),
 }
 
 /// A service that needs more than the grants of its namespace.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use model::{FolderSurvey, HostFolder, Node, NodeId, Volume, VolumeKey};
+use model::{Desired, FolderSurvey, HostFolder, Mount, Name, Node, NodeId, Replica, Volume, VolumeKey};
 use store::State;
 
 use crate::VolumeError;
@@ -33,23 +33,59 @@ pub(super) fn check_claim(
     }
 }
 
-/// Refuses to replace the files of a folder that others also see through another mount. Those would not stop for it.
+/// Checks a restore of a volume, which goes into its exclusive folder if it has one.
 pub(crate) fn check_filling(state: &State, key: &VolumeKey) -> Result<(), VolumeError> {
-    let Some(volume) = state.volumes().get(key) else { return Ok(()) };
-    let Some((path, node)) = volume.exclusive_folder().zip(state.node(volume.current.node)) else {
-        return Ok(());
+    let volume = state.volumes().get(key).filter(|volume| volume.exclusive_folder().is_some());
+    volume.map_or(Ok(()), |volume| check_filling_on(state, key, volume.current.node))
+}
+
+/// Refuses to replace the files of a folder that others also see through another mount. Those would not stop for it.
+pub(super) fn check_filling_on(state: &State, key: &VolumeKey, node: NodeId) -> Result<(), VolumeError> {
+    let Some(node) = state.node(node).map(|node| &node.info) else { return Ok(()) };
+    let path = state.volumes().get(key).and_then(|volume| volume.exclusive_path.as_deref());
+    // The copies of a folder outlive the record of its path.
+    let is_affected = |other: &&Volume| match path {
+        Some(path) => overlaps(other, path),
+        None => other.exclusive_folder().is_some() && may_overlap(&key.name, &other.key.name),
     };
-    if let Some(owner) = foreign_folders(state, key, node.info.id).find(|other| overlaps(other, path)) {
-        let (path, node) = (path.to_owned(), node.info.name.clone());
-        return Err(VolumeError::FolderOwned { path, node, owner: owner.key.clone() });
+    let others = state.volumes().iter().map(|other| &**other);
+    let others = others.filter(|other| other.key != *key && other.current.node == node.id);
+    let (siblings, foreign): (Vec<_>, Vec<_>) =
+        others.filter(is_affected).partition(|other| other.key.namespace == key.namespace);
+    if let Some(other) = foreign.first() {
+        return Err(VolumeError::FolderShared { node: node.name.clone(), other: other.key.clone() });
     }
-    let mut siblings = state.volumes().of_namespace(&key.namespace).filter(|other| other.key != *key);
-    if state.has_overlapping_folder(key)
-        || siblings.any(|other| overlaps(other, path) && is_claimed(state, &other.key))
-    {
+    let Some(path) = path else { return Ok(()) };
+    if state.has_overlapping_folder(key) || siblings.iter().any(|other| is_claimed(state, &other.key)) {
         return Err(VolumeError::FolderNested(path.to_owned()));
     }
-    Ok(())
+    match state.replicas_on(node.id).find(|replica| writes_otherwise(state, replica, key, path)) {
+        Some(writer) => {
+            Err(VolumeError::FolderWritten { path: path.to_owned(), service: writer.service.clone() })
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether a replica can write to the folder of a volume through a mount other than that volume.
+fn writes_otherwise(state: &State, replica: &Replica, volume: &VolumeKey, path: &str) -> bool {
+    let writes = |mount: &Mount| {
+        let Mount::HostPath { source, read_only: false, pin, .. } = mount else { return false };
+        let is_own = replica.service.namespace == volume.namespace && pin.as_ref() == Some(&volume.name);
+        !is_own && are_nested(source, path)
+    };
+    let template = state.template_of(replica).filter(|_| replica.desired != Desired::Stopped);
+    template.is_some_and(|template| template.with_copies(&replica.volumes).mounts().any(writes))
+}
+
+/// Whether the names of two host folders allow that one contains the other. Long names are cut off before their hash.
+fn may_overlap(one: &Name, other: &Name) -> bool {
+    let start = |name: &Name| match name.as_str().split_once("---") {
+        Some((start, _hash)) => start.to_owned(),
+        None => format!("{name}--"),
+    };
+    let (one, other) = (start(one), start(other));
+    one.starts_with(&other) || other.starts_with(&one)
 }
 
 /// Whether a service writes to a volume as its exclusive folder.
@@ -78,7 +114,9 @@ fn mounts<'a>(state: &'a State, volume: &'a VolumeKey) -> impl Iterator<Item = H
 
 /// Whether a volume is an exclusive folder above, at or below a path.
 fn overlaps(volume: &Volume, path: &str) -> bool {
-    volume
-        .exclusive_folder()
-        .is_some_and(|own| Path::new(own).starts_with(path) || Path::new(path).starts_with(own))
+    volume.exclusive_folder().is_some_and(|own| are_nested(own, path))
+}
+
+fn are_nested(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }

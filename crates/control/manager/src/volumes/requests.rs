@@ -9,7 +9,7 @@ use model::{
 };
 use store::{GroupUser, Rejected, ReportedCopies, State, VolumeChange, VolumeGroup};
 
-use super::explain_conflict;
+use super::{exclusive_folders::check_filling_on, explain_conflict};
 use crate::{Codec, Manager, RequestError, VolumeError, VolumeRequest};
 
 /// One command deletes its volumes within this time.
@@ -44,7 +44,10 @@ impl<C: Codec> Manager<C> {
             VolumeRequest::Restore { copy, .. } if self.proposed_state().volumes().is_unwanted(copy) => {
                 return Err(VolumeError::DeletedMeanwhile(copy.id).into());
             }
-            VolumeRequest::Restore { volume, copy } => VolumeChange::Restore { volume, copy },
+            VolumeRequest::Restore { volume, copy } => {
+                self.check_folder_copy(&volume, copy)?;
+                VolumeChange::Restore { volume, copy }
+            }
             VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
             VolumeRequest::Empty { volume } => match node_for_empty(self.proposed_copies(), &volume) {
                 Ok(node) => VolumeChange::Empty { volume, node },
@@ -81,7 +84,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Checks the adoption of the named copy, or else of the one with the last data.
-    fn adoption(&self, volume: VolumeKey, named: Option<CopyId>) -> Result<VolumeChange, VolumeError> {
+    fn adoption(&self, volume: VolumeKey, named: Option<CopyId>) -> Result<VolumeChange, RequestError> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
         let id = named
             .or_else(|| copies.to_adopt(&volume))
@@ -92,13 +95,16 @@ impl<C: Codec> Manager<C> {
         let found = copies.held(&volume).find(|(copy, _)| copy.id == id && is_usable(copy));
         let (copy, held) = found.ok_or_else(|| VolumeError::NoCopy { volume: volume.clone(), copy: id })?;
         if let Some(problem) = held.problem.clone() {
-            return Err(VolumeError::Unusable { volume, copy: id, problem });
+            return Err(VolumeError::Unusable { volume, copy: id, problem }.into());
         }
         if held.is_partial || state.volumes().is_incoming(id) {
-            return Err(VolumeError::Partial { volume, copy: id });
+            return Err(VolumeError::Partial { volume, copy: id }.into());
         }
-        if id.is_host_folder() {
-            super::check_filling(state, &volume)?;
+        // A folder has the files of the copy that was the current one last. Any other copy may replace them.
+        let deleted = copies.latest(&volume).filter(|_| state.volumes().get(&volume).is_none());
+        let was_current_last = copies.to_adopt(&volume).or(deleted.map(|latest| latest.id)) == Some(id);
+        if !was_current_last {
+            self.check_folder_copy(&volume, copy)?;
         }
         // A replica that runs stops for the adoption, so its successor has to be able to start.
         let group = state.volume_group([&volume]);
@@ -124,6 +130,16 @@ impl<C: Codec> Manager<C> {
         }
         let above = copies.latest(&volume).map(|latest| latest.generation).unwrap_or_default();
         Ok(VolumeChange::Adopt { volume, copy, above })
+    }
+
+    /// Checks that the node may put a copy into its host folder, if it has one.
+    fn check_folder_copy(&self, volume: &VolumeKey, copy: VolumeCopy) -> Result<(), RequestError> {
+        let state = self.proposed_state();
+        if copy.id.is_host_folder() {
+            self.grant_check(state).map_or(Ok(()), |check| check.filling_of(volume))?;
+            check_filling_on(state, volume, copy.node)?;
+        }
+        Ok(())
     }
 
     /// Returns the adoptions that accompany that of a deleted volume, so that no replica gets a mixture of old and new data:

@@ -29,6 +29,7 @@
 //! apply #1 web mode=global one-per=node with=db apart=cache reserved=db spread=zone rebalance=true unavailable=1
 //! apply #1 db volume=data shared=files size=4096 drain=move    mounts an own and a shared volume with a size
 //! apply #1 db volume=data failover=60s | apply #1 namespace:default failover=60s
+//! apply #1 db folder=/srv/db[:ro,plain,unpinned]    mounts a folder of n1
 //! apply #1 db image-volume=/data    keeps the files in this `VOLUME` path of the image
 //! apply #1 backup job=change | job=request | job=minutely | apply #1 web pre-deploy=migrate
 //! apply #1 web listen=80 route=a.test/api auth=staff | apply #1 namespace:default domain=a.test | apply #1 web in=shop

@@ -101,6 +101,23 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             creation: model::Creation::Immediate,
             checkout: None,
         }),
+        // An exclusive folder with content on n1, unless the options after the path differ: `ro`, `plain` or `unpinned`.
+        "folder" => {
+            let (path, options) = value.split_once(':').unwrap_or((value, ""));
+            let is_pinned = !options.contains("unpinned");
+            template.main.mounts.push(Mount::HostPath {
+                source: path.to_owned(),
+                target: path.to_owned(),
+                read_only: options.contains("ro"),
+                create: false,
+                pin: is_pinned.then(|| model::volume_names::of_host_path(path)),
+                exclusive: is_pinned && !options.contains("plain"),
+            });
+            let node = Name::new("n1").unwrap();
+            let with_content = [(node.clone(), "files".to_owned())].into();
+            let survey = model::FolderSurvey { with_content, answered: [node].into(), ..Default::default() };
+            declaration.facts.folders.insert(path.to_owned(), survey);
+        }
         "image-volume" => {
             let facts = model::ImageFacts { volumes: vec![value.to_owned()], port: None, has_user: false };
             declaration.facts.images.insert(crate::agent::digest(1), Some(facts));
@@ -122,23 +139,6 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         "alias" => declaration.spec.aliases.extend([value.to_owned()]),
         "domain" => template.domain_name = Some(value.to_owned()),
         "failover" => template.failover = Some(failover(value)?),
-        "pinned" => {
-            let pin = Some(model::volume_names::of_host_path(value));
-            let (source, target) = (value.to_owned(), "/pinned".to_owned());
-            template.main.mounts.push(Mount::HostPath {
-                source,
-                target,
-                read_only: false,
-                create: false,
-                pin,
-                exclusive: false,
-            });
-            let answered = ["n1", "n2", "n3"].map(|node| node.parse().unwrap()).into();
-            declaration
-                .facts
-                .folders
-                .insert(value.to_owned(), model::FolderSurvey { answered, ..Default::default() });
-        }
         "backup" if value == "off" => declaration.spec.backup.enabled = false,
         "hostname" => template.hostname = Some(value.to_owned()),
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,

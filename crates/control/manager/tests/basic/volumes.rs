@@ -2,6 +2,7 @@
 
 mod backups;
 mod failover;
+mod folders;
 mod members;
 mod recoveries;
 

@@ -114,7 +114,7 @@ fn is_refused_without_backups_and_with_one_server() {
 
 #[test]
 fn is_refused_for_a_folder_of_a_host() {
-    let output = cluster().run("apply # db pinned=/srv/db failover=60s");
+    let output = cluster().run("apply # db folder=/srv/db failover=60s");
     assert_contains(&output, "cannot take /srv/db to another host");
 }
 
