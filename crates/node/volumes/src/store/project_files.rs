@@ -4,7 +4,7 @@
 //! or removed only if it still has that version. Moves and backups carry the record as the file [`RECORD`], which leaves
 //! the new copy before its first use.
 //!
-//! A file that a user has fetched into the project can be replaced too (`fetches`). The untracked files of a mount may be
+//! A file that a user has fetched into the project can be replaced too (`fetches`). The untracked files of a folder may be
 //! one state of a program's data, so the volume takes all their changes or none (`plan::data`).
 //!
 //! A volume that has content but no record was imported, or copied by an earlier version of wharf. Its files take
@@ -55,6 +55,8 @@ pub struct ProjectFiles<'a> {
     pub user: (u32, u32),
     /// `None` if the source of the files is unknown.
     pub checkout: Option<Checkout<'a>>,
+    /// Whether the volume is meant for data, so that no file counts as code because of its name.
+    pub is_for_data: bool,
 }
 
 /// The working copy from which the files of a deploy come.

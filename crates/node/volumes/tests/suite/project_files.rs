@@ -21,6 +21,7 @@ struct Volume {
     path: PathBuf,
     /// The id and the untracked paths of the next deploys.
     checkout: Option<(&'static str, Vec<String>)>,
+    is_for_data: bool,
 }
 
 impl Volume {
@@ -29,7 +30,7 @@ impl Volume {
         let store = VolumeStore::open(&folder.path().join("volumes"), &folder.path().join("marks")).unwrap();
         let name = "data.1".parse().unwrap();
         store.create_provisional(&name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o755 })).unwrap();
-        Volume { path: store.path(&name), folder, store, name, checkout: None }
+        Volume { path: store.path(&name), folder, store, name, checkout: None, is_for_data: false }
     }
 
     /// Continues with a new copy, which `transfer` fills from the current one.
@@ -71,6 +72,7 @@ impl Volume {
                     path: Path::new(""),
                     first_id: 0,
                     user: (70, 71),
+                    is_for_data: self.is_for_data,
                     checkout: self
                         .checkout
                         .as_ref()
@@ -145,6 +147,7 @@ fn check(untracked: &str, script: &str) {
             "save" => store.record_save(name, Path::new(files)).unwrap(),
             "fetch" => store.record_fetch(name, Path::new(files), SystemTime::now()).unwrap(),
             "slow-fetch" => store.record_fetch(name, Path::new(files), SystemTime::UNIX_EPOCH).unwrap(),
+            "for-data" => volume.is_for_data = true,
             "move" => volume.switch(by_move),
             _ => panic!("unknown step {step}"),
         }
@@ -194,6 +197,28 @@ fn data_folder_takes_all_changes_or_none() {
         check(".", script);
     }
     check("d", "up code=1 d/a=1; write d/a=w; up code=2 d/a=2 d/b=2 -> !d/a !d/b; has code=2 d/a=w");
+}
+
+#[test]
+fn conflict_in_data_withholds_neither_code_nor_other_data() {
+    for script in [
+        "up app/a.py=1 app/log=1 list=1; write app/log=w; up app/a.py=2 app/log=2 list=2 -> !app/log; \
+         has app/a.py=2 app/log=w list=2",
+        "up a.py=1 d/a=1; write d/a=w; up a.py=2 d/a=2 d/e/b=2 -> !d/a !d/e/b; has a.py=2 d/a=w",
+        "up a.py=1 x.db=1; write x.db-wal=w; up a.py=2 x.db=2 x.db-shm=2 -> !x.db !x.db-shm; \
+         has a.py=2 x.db=1 x.db-wal=w",
+        "up a.py=1 x.db=1; write x.db-shm=w; up a.py=2 x.db=2 x.db-shm=2 -> !x.db !x.db-shm",
+        // Data can have the names of code.
+        "for-data; up a.js=1 b=1; write b=w; up a.js=2 b=2 -> !a.js !b",
+        "up a.js=1; write b=v old=w; save; write b=w old; up a.js=1 b=v old=w -> !b !old; has a.js=1 b=w",
+    ] {
+        check(".", script);
+    }
+    check(
+        "dist up",
+        "up a=1 dist/a=1 up/a=1; write up/a=w; up a=1 dist/a=2 up/a=2 -> !up/a; has a=1 dist/a=2 up/a=w",
+    );
+    check("d/a d/b", "up a=1 d/.keep= d/a=1; write d/a=w; up a=2 d/.keep= d/a=2 d/b=2 -> !d/a !d/b");
 }
 
 #[test]

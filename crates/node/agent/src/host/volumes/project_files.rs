@@ -74,6 +74,7 @@ impl Host {
                         .unwrap_or(0),
                     user: startable.ids(),
                     checkout,
+                    is_for_data: mount.on_write_volume().is_none(),
                 };
                 let skipped =
                     self.volumes.copy_project_files(&self.copy_of(assignment, name)?, project_files);

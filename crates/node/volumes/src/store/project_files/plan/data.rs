@@ -1,13 +1,26 @@
-//! Keeps a deploy from merging two states of data: a volume takes all changes of a mount's untracked files, or none.
+//! Keeps a deploy from merging two states of data: a volume takes all changes of a *unit* of untracked files, or none.
 //!
-//! It takes none after a conflict in one of them, or if the deploy is a copy of the volume that lacks some of its files.
+//! A unit is a largest folder without code, or else one file with its journals. Code is what Git tracks. Without Git, the
+//! names of the files decide, unless the volume is meant for data or the deploy brings back files that were saved from it.
+//!
+//! A unit takes no changes after a conflict in one of its files, or if it is a copy of the volume's that lacks some files.
 //! The record then keeps the earlier versions, so that the next deploy with other files is judged as a whole again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Case, Change, Content, List, Listing, Look, Merge, Origin, ProjectFiles, Record};
+use super::{
+    Case, Change, Content, JOURNALS, List, Listing, Look, Merge, Origin, ProjectFiles, Record, is_content,
+};
+
+const CODE_EXTENSIONS: [&str; 20] = [
+    "cjs", "cs", "css", "ex", "go", "html", "java", "js", "jsx", "lua", "mjs", "php", "pl", "py", "rb", "rs",
+    "sh", "ts", "tsx", "vue",
+];
+
+/// Returns the path that names the unit of a file.
+type UnitOf<'a> = &'a dyn Fn(&Path) -> PathBuf;
 
 /// One deploy of a mount, with the record that it has found.
 pub(super) struct Deploy<'a> {
@@ -17,41 +30,69 @@ pub(super) struct Deploy<'a> {
 }
 
 impl Deploy<'_> {
-    /// Takes the changes of data out of a merge and its record, unless all of them are possible.
+    /// Takes the changes of each unit out of a merge and its record, unless all of them are possible.
     pub(super) fn keep_one_state(
         &self,
         merge: &mut Merge,
         record: &mut Record,
         list: List<'_>,
     ) -> io::Result<()> {
+        let code = self.paths_with_code(merge);
+        let unit_of = |path: &Path| self.unit_of(path, &code);
         let conflicts = merge.skipped.not_copied.iter().chain(&merge.refused_removals);
         let conflicts = Vec::from_iter(conflicts.filter(|path| self.is_data(path)).cloned());
         let changed =
             merge.changes.iter().filter(|(_, change)| matches!(change, Change::Copy(_) | Change::Remove));
         let changed = Vec::from_iter(changed.map(|(path, _)| path.clone()).filter(|path| self.is_data(path)));
-        if conflicts.is_empty() {
-            let lacking = self.lacking_files(merge, list)?;
-            if lacking.is_empty() || changed.is_empty() {
-                merge.skipped.not_removed.extend(lacking);
-                return Ok(());
-            }
+        let lacking = self.lacking_files(merge, &unit_of, list)?;
+        let units = |paths: &[PathBuf]| BTreeSet::from_iter(paths.iter().map(|path| unit_of(path)));
+        let withheld = &units(&conflicts) | &(&units(&lacking) & &units(&changed));
+        merge.skipped.not_removed.extend(lacking);
+        if withheld.is_empty() {
+            return Ok(());
         }
-        merge.changes.retain(|(path, _)| !self.is_data(path));
+        let is_withheld = |path: &Path| self.is_data(path) && withheld.contains(&unit_of(path));
+        merge.changes.retain(|(path, _)| !is_withheld(path));
         for paths in [&mut merge.skipped.not_copied, &mut merge.skipped.not_removed, &mut merge.skipped.newer]
         {
-            paths.retain(|path| !self.is_data(path));
+            paths.retain(|path| !is_withheld(path));
         }
-        self.take_back(&mut record.items, &self.before.items);
-        self.take_back(&mut record.origins, &self.before.origins);
-        self.take_back(&mut record.fetched, &self.before.fetched);
+        take_back(&mut record.items, &self.before.items, is_withheld);
+        take_back(&mut record.origins, &self.before.origins, is_withheld);
+        take_back(&mut record.fetched, &self.before.fetched, is_withheld);
         for (path, refused) in conflicts.iter().filter_map(|path| self.offered.get_key_value(path)) {
             record.add_earlier(path, refused.content);
         }
-        for path in conflicts.into_iter().chain(changed) {
+        for path in conflicts.into_iter().chain(changed).filter(|path| is_withheld(path)) {
             let wanted = self.offered.get(&path).copied();
             record.withheld.insert(path, wanted);
         }
         Ok(())
+    }
+
+    /// Returns the files of the deploy that are code, and the folders above them.
+    fn paths_with_code(&self, merge: &Merge) -> BTreeSet<&Path> {
+        let is_put_back = |(path, case): &(PathBuf, Case)| {
+            matches!(case, Case::Missing | Case::Fetched)
+                && self.before.saved.contains(path)
+                && !self.before.fetched.contains_key(path)
+        };
+        let names_decide = self.files.origin(self.files.path) != Some(Origin::Tracked)
+            && !self.files.is_for_data
+            && !merge.cases.iter().any(is_put_back);
+        let is_code = |path: &&PathBuf| match names_decide {
+            true => path.extension().is_some_and(|found| CODE_EXTENSIONS.iter().any(|known| found == *known)),
+            false => self.files.origin(path) == Some(Origin::Tracked),
+        };
+        let files = self.offered.iter().filter(is_content).map(|(path, _)| path);
+        files.filter(is_code).flat_map(|path| path.ancestors()).collect()
+    }
+
+    fn unit_of(&self, path: &Path, code: &BTreeSet<&Path>) -> PathBuf {
+        let folders = path.ancestors().skip(1);
+        let folders = folders.take_while(|it| it.starts_with(self.files.path) && !code.contains(*it));
+        let database = || JOURNALS.iter().find_map(|end| path.to_str()?.strip_suffix(end)).map(Path::new);
+        folders.last().or_else(database).unwrap_or(path).to_owned()
     }
 
     fn is_data(&self, path: &Path) -> bool {
@@ -62,32 +103,42 @@ impl Deploy<'_> {
         is_untracked && path.starts_with(self.files.path) && path.iter().all(|name| name != "__pycache__")
     }
 
-    /// Returns the files of containers that the deploy lacks, if there is evidence that it is a copy of the volume.
-    fn lacking_files(&self, merge: &Merge, list: List<'_>) -> io::Result<Vec<PathBuf>> {
+    /// Returns the files of containers that the deploy lacks, in the units that are evidently copies of the volume's.
+    fn lacking_files(&self, merge: &Merge, unit_of: UnitOf<'_>, list: List<'_>) -> io::Result<Vec<PathBuf>> {
         let Record { items, fetched, saved, .. } = &self.before;
-        let (mut added, mut recognized, mut edits_fetched) = (Vec::new(), Vec::new(), false);
+        let (mut added, mut recognized, mut edited) = (Vec::new(), Vec::new(), Vec::new());
         for (path, case) in merge.cases.iter().filter(|(path, _)| self.is_data(path)) {
             match case {
                 Case::Missing if self.offered[path].content != Content::Folder => added.push(path),
                 Case::Fetched if !fetched.contains_key(path) => recognized.push(path),
-                Case::Edited(_) => edits_fetched = true,
+                Case::Edited(_) => edited.push(path),
                 Case::Missing | Case::Fetched | Case::Outdated(_) | Case::Current(_) => {}
                 Case::Kept | Case::Newer | Case::Conflict => {}
             }
         }
-        let is_saved_state = added.iter().chain(&recognized).any(|path| saved.contains(*path))
-            || !added.is_empty() && !recognized.is_empty();
-        let mut paths = if is_saved_state || edits_fetched { list()? } else { Vec::new() };
+        let put_back = added.iter().chain(&recognized).copied().filter(|path| saved.contains(*path));
+        let [put_back, added, recognized, edited] = [Vec::from_iter(put_back), added, recognized, edited]
+            .map(|paths| BTreeSet::from_iter(paths.into_iter().map(|path| unit_of(path))));
+        let saved_states = &put_back | &(&added & &recognized);
+        let copies = &saved_states | &edited;
+        let mut paths = if copies.is_empty() { Vec::new() } else { list()? };
         paths.retain(|path| self.is_data(path) && !self.offered.contains_key(path));
-        paths.retain(|path| fetched.contains_key(path) || is_saved_state && !items.contains_key(path));
+        paths.retain(|path| match fetched.contains_key(path) {
+            true => copies.contains(&unit_of(path)),
+            false => saved_states.contains(&unit_of(path)) && !items.contains_key(path),
+        });
         paths.sort();
         Ok(paths)
     }
+}
 
-    fn take_back<T: Clone>(&self, now: &mut BTreeMap<PathBuf, T>, before: &BTreeMap<PathBuf, T>) {
-        now.retain(|path, _| !self.is_data(path));
-        now.extend(before.clone().into_iter().filter(|(path, _)| self.is_data(path)));
-    }
+fn take_back<T: Clone>(
+    now: &mut BTreeMap<PathBuf, T>,
+    before: &BTreeMap<PathBuf, T>,
+    is_meant: impl Fn(&Path) -> bool,
+) {
+    now.retain(|path, _| !is_meant(path));
+    now.extend(before.clone().into_iter().filter(|(path, _)| is_meant(path)));
 }
 
 impl Record {
