@@ -4,6 +4,7 @@
 //! COPY/host-folder    a link to the folder, which the deletion of the copy does not follow
 //! COPY/content        the files of this copy, unless they are in the folder
 //! COPY/draft          incomplete files, which become `content` or are being deleted
+//! COPY/filling        exists from the saving of the folder's files until it has those of a copy
 //! ```
 //!
 //! Invariant: a copy without `content` has its files in the folder. So the folder is overwritten only when all copies
@@ -16,7 +17,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use file_tree::removal;
-use rustix::fs::Mode;
+use rustix::fs::{FileType, Mode};
 
 use crate::copying::used_bytes;
 use crate::error::{At, Error};
@@ -28,6 +29,7 @@ use crate::{Copying, LocalVolume, Space, Writers};
 const LINK: &str = "host-folder";
 const CONTENT: &str = "content";
 const DRAFT: &str = "draft";
+const FILLING: &str = "filling";
 
 /// The directory of such a copy.
 #[derive(Debug)]
@@ -93,6 +95,7 @@ impl FolderCopy {
     pub fn end_restore(&self) -> Result<(), Error> {
         let (content, folder) = (self.0.join(CONTENT), self.folder()?);
         removal::remove(Tree::open(&content)?.root(), RECORD.as_bytes()).at("remove a file in", &content)?;
+        refuse_devices(&content, &folder)?;
         drop(open_or_create(&folder)?);
         let (new, old) = (used_bytes(&content, &content)?, used_bytes(&folder, &folder)?);
         Space::around(&self.0)?.require(old, 0)?;
@@ -100,14 +103,20 @@ impl FolderCopy {
         Space::around(&folder)?.require(new, old.saturating_sub(used_bytes(&folder, &self.0)?))
     }
 
-    /// Makes the folder equal to this copy. Its earlier files go to those of the other copies that had them there.
-    /// Nothing may write to the folder meanwhile.
-    pub fn fill_folder(&self, others: &[FolderCopy]) -> Result<(), Error> {
+    /// Makes the folder equal to this copy. Its earlier files go to those of the other copies that had them there,
+    /// or to a new one if all those were deleted. Nothing may write to the folder meanwhile.
+    pub fn fill_folder(
+        &self,
+        others: &[FolderCopy],
+        create_copy: impl FnOnce() -> Result<FolderCopy, Error>,
+    ) -> Result<(), Error> {
         if self.is_in_folder() {
             return Ok(());
         }
         let folder = open_or_create(&self.folder()?)?;
-        for earlier in others.iter().filter(|other| other.is_in_folder()) {
+        let is_covered = others.iter().any(|other| other.is_in_folder() || other.0.join(FILLING).exists());
+        let created = (!is_covered).then(create_copy).transpose()?;
+        for earlier in others.iter().chain(&created).filter(|other| other.is_in_folder()) {
             let draft = earlier.0.join(DRAFT);
             fs::create_dir_all(&draft).at("create", &draft)?;
             if let Err(error) = Copying::new(&draft)?.pass(&earlier.open()?, Writers::Stopped) {
@@ -115,8 +124,12 @@ impl FolderCopy {
             }
             earlier.rename(DRAFT, CONTENT)?;
         }
+        File::create(self.0.join(FILLING)).at("create a file in", &self.0)?;
         Copying::to(Target::of(folder)?)
             .pass(&LocalVolume::open(&self.0.join(CONTENT))?, Writers::Stopped)?;
+        for copy in others.iter().chain([self]) {
+            durable_file::remove(&copy.0.join(FILLING)).at("remove a file in", &copy.0)?;
+        }
         self.rename(CONTENT, DRAFT)?;
         self.remove_draft()
     }
@@ -129,6 +142,21 @@ impl FolderCopy {
     fn remove_draft(&self) -> Result<(), Error> {
         removal::remove(Tree::open(&self.0)?.root(), DRAFT.as_bytes()).at("remove a folder in", &self.0)
     }
+}
+
+/// Unlike a volume, a folder is within the reach of the host's users, to whom a device file could open a disk.
+fn refuse_devices(content: &Path, folder: &Path) -> Result<(), Error> {
+    let walked = Tree::open(content)?.walk(|path, entry| {
+        let is_device = matches!(entry.file_type(), FileType::CharacterDevice | FileType::BlockDevice);
+        // Overlay file systems mark deleted files with the numbers 0:0, which no device has.
+        if is_device && (entry.stat.stx_rdev_major, entry.stat.stx_rdev_minor) != (0, 0) {
+            let cause =
+                format!("{:?} is a device file, which only a volume can get", String::from_utf8_lossy(path));
+            return Err(io::Error::other(cause)).at("restore into", folder);
+        }
+        Ok(())
+    });
+    walked.map(drop)
 }
 
 /// Opens a folder without following links. The reason for a restore may be that somebody has deleted it.

@@ -56,6 +56,12 @@ impl Inventory {
         }
     }
 
+    /// Whether a leader has named a later copy of a volume, so that this one comes from an older state of the cluster.
+    pub(crate) fn is_outdated(&self, volume: &VolumeKey, copy: CurrentCopy) -> bool {
+        let latest = self.known.lock().history.0.get(volume).copied();
+        latest.is_some_and(|latest| latest.generation > copy.generation && latest.id != copy.id)
+    }
+
     pub(crate) fn set_removal_problems(&self, problems: BTreeMap<CopyId, String>) {
         self.known.lock().removal_problems = problems;
     }
@@ -123,6 +129,20 @@ mod tests {
         inventory.learn(&BTreeMap::new());
         assert_eq!(fs::read_to_string(&path).unwrap(), TEXT);
         assert_eq!(Inventory::open(path, NodeId(5)).known.lock().history, history);
+    }
+
+    #[test]
+    fn another_copy_of_an_earlier_generation_is_outdated() {
+        let (folder, history) = (tempfile::tempdir().unwrap(), parse(TEXT, NodeId(5)));
+        let inventory = Inventory::open(folder.path().join("history"), NodeId(5));
+        inventory.learn(&history.0);
+        let (volume, latest) = history.0.first_key_value().unwrap();
+        for (generation, id, expected) in
+            [(1, CopyId(1), true), (1, latest.id, false), (u64::MAX, CopyId(1), false)]
+        {
+            let copy = CurrentCopy { generation: VolumeGeneration(generation), id };
+            assert_eq!(inventory.is_outdated(volume, copy), expected, "{copy:?}");
+        }
     }
 
     #[test]

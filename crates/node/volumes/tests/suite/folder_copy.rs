@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use volumes::{Error, FolderCopy};
 
 /// Creates the folder `shop/data` with the file `old`. Returns its copy, and a restored one with the file `new`.
@@ -17,6 +18,10 @@ fn copies(top: &Path) -> [FolderCopy; 2] {
     [present, restored]
 }
 
+fn no_new_copy() -> Result<FolderCopy, Error> {
+    panic!("the files of the folder have a copy");
+}
+
 fn names(folder: &Path) -> Vec<String> {
     folder.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
@@ -26,7 +31,7 @@ fn the_folder_has_exactly_one_copy_and_the_other_one_can_return() {
     let top = tempfile::tempdir().unwrap();
     let all = copies(top.path());
     for (index, file) in [(0, "old"), (1, "new"), (1, "new"), (0, "old"), (1, "new")] {
-        all[index].fill_folder(&all).unwrap();
+        all[index].fill_folder(&all, no_new_copy).unwrap();
         assert_eq!(names(&top.path().join("shop/data")), [file]);
         assert!(matches!(all[1 - index].open(), Err(Error::Unfilled { .. })));
     }
@@ -37,9 +42,10 @@ fn an_interrupted_filling_does_not_replace_the_saved_files() {
     let top = tempfile::tempdir().unwrap();
     let (all, folder) = (copies(top.path()), top.path().join("shop/data"));
     fs::rename(&folder, top.path().join("a/content")).unwrap();
+    fs::write(top.path().join("b/filling"), "").unwrap();
     fs::create_dir_all(folder.join("half")).unwrap();
     for (index, file) in [(1, "new"), (0, "old")] {
-        all[index].fill_folder(&all).unwrap();
+        all[index].fill_folder(&all, no_new_copy).unwrap();
         assert_eq!(names(&folder), [file]);
     }
 }
@@ -51,9 +57,31 @@ fn a_deleted_folder_is_created_but_not_behind_a_link() {
     fs::remove_dir_all(at("shop")).unwrap();
     fs::create_dir(at("other")).unwrap();
     symlink("other", at("shop")).unwrap();
-    assert!(all[1].fill_folder(&all).is_err());
+    assert!(all[1].fill_folder(&all, no_new_copy).is_err());
     assert!(names(&at("other")).is_empty());
     fs::remove_file(at("shop")).unwrap();
-    all[1].fill_folder(&all).unwrap();
+    all[1].fill_folder(&all, no_new_copy).unwrap();
     assert_eq!(names(&at("shop/data")), ["new"]);
+}
+
+#[test]
+fn the_files_of_a_deleted_copy_go_to_a_new_one() {
+    let top = tempfile::tempdir().unwrap();
+    let (all, at) = (copies(top.path()), |path| top.path().join(path));
+    all[1].fill_folder(&all, no_new_copy).unwrap();
+    fs::create_dir(at("c")).unwrap();
+    FolderCopy(at("c")).link_to(&at("shop/data")).unwrap();
+    all[0].fill_folder(&all[..1], || Ok(FolderCopy(at("c")))).unwrap();
+    assert_eq!([names(&at("shop/data")), names(&at("c/content"))], [["old"], ["new"]]);
+}
+
+#[test]
+fn a_restore_with_a_device_file_is_refused() {
+    let top = tempfile::tempdir().unwrap();
+    let [_, restored] = copies(top.path());
+    for (name, major, minor) in [("whiteout", 0, 0), ("null", 1, 3)] {
+        let path = top.path().join("b/content").join(name);
+        mknodat(CWD, &path, FileType::CharacterDevice, Mode::empty(), makedev(major, minor)).unwrap();
+        assert_eq!(restored.end_restore().is_ok(), major == 0, "{name}");
+    }
 }

@@ -80,10 +80,10 @@ fn real_path_once_created(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// The mounts in the order in which they were made. Later mounts hide earlier ones at the same place.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct MountTable(Vec<Mounted>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Mounted {
     device: String,
     /// The mounted directory within the file system of the device.

@@ -6,14 +6,14 @@
 
 use std::{
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
-use model::{CopyId, VolumeKey};
+use model::{CopyId, CopyKind, IdSource, VolumeKey};
 use volumes::{Error, FolderCopy, LocalVolume};
 
-use super::{copy_locks::Access, copy_name};
+use super::{copy_locks::Access, copy_name, volume_owners::first_owner};
 use crate::host::Host;
 
 /// The time for which a reader waits for the leader's order and for the end of the writers, and its interval.
@@ -39,20 +39,21 @@ impl Host {
 
     /// Returns the directory that gets the restored files.
     pub(super) fn begin_folder_restore(&self, key: &VolumeKey, new: &FolderCopy) -> Result<PathBuf, Error> {
-        let refusal = |path, source| Error::Io { doing: "restore into", path, source };
         let Some((_, present)) = self.folder_copies(key)?.pop() else {
             return Err(refusal(
-                new.0.clone(),
+                &new.0,
                 io::Error::other("no replica has used the folder yet; deploy first"),
             ));
         };
-        let folder = present.folder()?;
-        let foreign = self.foreign_mounts().map_err(|source| refusal(folder.clone(), source))?;
-        if let Some(process) = foreign.writer(&folder, None) {
-            let cause = format!("a container outside of wharf can write to it ({process}); stop that first");
-            return Err(refusal(folder, io::Error::other(cause)));
-        }
+        self.refuse_foreign_writers(&present.folder()?)?;
         new.begin_restore(&present)
+    }
+
+    fn refuse_foreign_writers(&self, folder: &Path) -> Result<(), Error> {
+        let foreign = self.foreign_mounts().map_err(|source| refusal(folder, source))?;
+        let Some(process) = foreign.writer(folder, None) else { return Ok(()) };
+        let cause = format!("a container outside of wharf can write to it ({process}); stop that first");
+        Err(refusal(folder, io::Error::other(cause)))
     }
 
     /// Puts the files of a current copy into its folder, unless they are there.
@@ -64,18 +65,27 @@ impl Host {
             .map(|id| self.lock_copy(key, *id, Access::Exclusive))
             .collect::<Result<Vec<_>, _>>()?;
         let path = copy.folder()?;
-        if !ids.contains(&id)
-            || self.volume_orders.borrow().current.get(key).is_none_or(|current| current.id != id)
-        {
-            return Err(Error::Unfilled { path });
+        let order = self.volume_orders.borrow().current.get(key).copied();
+        let order = order.filter(|order| order.id == id && !self.volume_inventory.is_outdated(key, *order));
+        let Some(order) = order.filter(|_| ids.contains(&id)) else { return Err(Error::Unfilled { path }) };
+        let is_nested = |source: PathBuf| source.starts_with(&path) || path.starts_with(&source);
+        let writers = self
+            .runtime
+            .running_with(|source, is_writable| is_writable && source.canonicalize().is_ok_and(is_nested));
+        if !writers.is_ok_and(|writers| writers.is_empty()) {
+            return Err(Error::InUse { path });
         }
-        let writers = self.runtime.running_with(|source, is_writable| {
-            is_writable && source.canonicalize().is_ok_and(|source| source.starts_with(&path))
-        });
-        match writers.is_ok_and(|writers| writers.is_empty()) {
-            true => copy.fill_folder(&all),
-            false => Err(Error::InUse { path }),
-        }
+        self.refuse_foreign_writers(&path)?;
+        // The cluster does not know this copy, so it stays until a user decides. Each attempt chooses the same id.
+        let spare = CopyId::new(CopyKind::HostFolder, IdSource::new(id.0 ^ order.generation.0).next_u64());
+        copy.fill_folder(&all, || {
+            let created = self.volumes.create_with(&copy_name(key, spare)?, |new| {
+                FolderCopy(new.to_owned()).link_to(&path)?;
+                Ok(first_owner(None, (0, 0)))
+            })?;
+            self.provisional.reporter.notify_one();
+            Ok(FolderCopy(created))
+        })
     }
 
     /// Opens the folder of a copy, after the end of its restore.
@@ -93,4 +103,8 @@ impl Host {
             }
         }
     }
+}
+
+fn refusal(path: &Path, source: io::Error) -> Error {
+    Error::Io { doing: "restore into", path: path.to_owned(), source }
 }

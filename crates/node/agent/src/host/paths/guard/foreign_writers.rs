@@ -45,18 +45,23 @@ impl Host {
     /// Refuses a start while Docker runs the same service on an exclusive folder. Only an equal target counts, so that a
     /// container which saves the folder keeps no service down.
     pub(in crate::host) fn guard_exclusive_folders(&self, assignment: &Assignment) -> Result<(), GuardError> {
-        for mount in assignment.template.mounts() {
-            let Mount::HostPath { source, target, read_only: false, exclusive: true, .. } = mount else {
-                continue;
-            };
-            let foreign = self.foreign_mounts().map_err(|source| GuardError::Unreadable { source })?;
-            if let Some(process) = foreign.writer(source.as_ref(), Some(target.as_ref())) {
-                return Err(GuardError::ForeignWriter { path: source.into(), process });
+        let owned = Vec::from_iter(assignment.template.mounts().filter_map(|mount| match mount {
+            Mount::HostPath { source, target, read_only: false, exclusive: true, .. } => {
+                Some((Path::new(source), Path::new(target)))
             }
-            if let Some(service) =
-                self.other_owner(&assignment.service.namespace, foreign.host, source.as_ref())
+            _ => None,
+        }));
+        if owned.is_empty() {
+            return Ok(());
+        }
+        let foreign = self.foreign_mounts().map_err(|source| GuardError::Unreadable { source })?;
+        for (path, target) in owned {
+            if let Some(process) = foreign.writer(path, Some(target)) {
+                return Err(GuardError::ForeignWriter { path: path.into(), process });
+            }
+            if let Some(service) = self.other_owner(&assignment.service.namespace, foreign.host.clone(), path)
             {
-                return Err(GuardError::OtherOwner { path: source.into(), service });
+                return Err(GuardError::OtherOwner { path: path.into(), service });
             }
         }
         Ok(())
