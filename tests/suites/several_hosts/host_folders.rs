@@ -12,6 +12,14 @@ const FOREIGN: &str = "mkdir -p /data; mkfifo /srv/mounted
     unshare --mount sh -c 'mount --bind data /data; echo $$ >/srv/mounted; exec sleep 999' >/dev/null 2>&1 &
     cat /srv/mounted >/srv/foreign; rm /srv/mounted";
 
+/// Returns a script that replaces a program for the following commands.
+fn mock(program: &str, output: &str) -> String {
+    format!(
+        "mkdir -p /srv/bin; printf '#!/bin/sh\\necho {output}\\n' >/srv/bin/{program}; chmod +x /srv/bin/*; \
+         PATH=/srv/bin:$PATH"
+    )
+}
+
 fn project(hosts: &Hosts, host: u8) -> Project<'_> {
     let project = Project::on(hosts.host(host));
     project.write(APP);
@@ -71,7 +79,8 @@ fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
     project.wait_for("wharf volume ls | grep -c -e dir--data -e file--app", "2");
     project.ok(SETTING);
     project.says("wharf up -d --change-mounts", 1, &["in the volume shop/dir--data", "--move-data"]);
-    project.ok("wharf up -d --move-data");
+    project.says(&format!("{}; wharf up -d --move-data", mock("tar", "busybox")), 1, &["needs GNU tar"]);
+    project.ok("wharf exec app -- cat /data/a; wharf up -d --move-data");
     assert_eq!(
         project.ok("cat data/a app.conf data.before-1/a; stat -c '%u:%g %a' data"),
         "two\ntwo\none\n70:71 700\n"
@@ -83,16 +92,23 @@ fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
         .ok(&format!("wharf volume describe {VOLUME} | sed -n 's/.*[.]1[.]\\(.*\\), with a link.*/\\1/p'"));
     project.says(&format!("wharf backup restore {VOLUME} --yes"), 0, &["goes into its folder"]);
     assert_eq!(project.ok("wharf exec app -- busybox touch /data/c; ls data"), "a\nc\n");
-    project.ok(&format!(
-        "wharf volume backup {VOLUME} /srv/saved; wharf volume adopt {VOLUME} --copy {earlier}"
-    ));
-    assert_eq!(project.ok("ls data"), "b\n");
+    project.ok(&format!("wharf volume backup {VOLUME} /srv/saved; {FOREIGN}"));
+    project.says(&format!("wharf volume adopt {VOLUME} --copy {earlier}"), 1, &["outside of wharf"]);
+    assert_eq!(project.ok("ls data; kill -9 $(cat /srv/foreign)"), "a\nc\n");
+    project.wait_for("ls data | xargs | grep -x b", "b");
 
     project.ok("wharf down; rm -r data");
     let restore = format!("wharf volume restore {VOLUME} /srv/saved");
-    let as_ci = format!("WHARF_TOKEN=$(wharf token create job --role ci --namespace shop) {restore}");
+    project.ok("wharf token create job --role ci --namespace shop >/srv/token");
+    let as_ci = format!("WHARF_TOKEN=$(cat /srv/token) {restore}");
     project.says(&as_ci, 1, &["only with a grant to write there"]);
-    assert_eq!(project.ok(&format!("{restore}; ls data")), "a\nc\n");
+    let grant = "{apiVersion: wharf/v1, kind: Namespace, metadata: {name: shop}, \
+        spec: {grants: {hostPaths: [{path: /srv/shop}]}}}";
+    project.ok(&format!("echo '{grant}' | wharf apply -f -"));
+    assert_eq!(project.ok(&format!("{as_ci}; ls data")), "a\nc\n");
+    project.ok(
+        "echo '{apiVersion: wharf/v1, kind: Namespace, metadata: {name: shop}, spec: {}}' | wharf apply -f -",
+    );
 
     project.says(&format!("wharf up -d; wharf volume convert {VOLUME}"), 0, &["stale from now on"]);
     project.says("wharf up -d; wharf exec app -- busybox rm /data/c", 0, &["/srv/shop/data is stale"]);
@@ -113,6 +129,7 @@ fn a_first_up_on_a_terminal_offers_the_folders_and_then_an_import() {
         1,
         &["stay on host-1", "git clean", "starts empty", "nothing was changed"],
     );
+    project.says(&format!("{}; {}", mock("docker", "0123abcd"), answer("n y")), 1, &["while Docker runs"]);
     project.ok(&answer("n y"));
     assert_eq!(
         project.ok("wharf exec app -- busybox mv /data/PG_VERSION /data/b; ls data"),
@@ -132,6 +149,10 @@ fn links_and_renamings_lead_to_no_second_writer_and_no_stale_backup() {
 
     project.ok("cp -a /srv/shop /srv/copy; cd /srv/copy; ! wharf up -d --wait-timeout 3");
     project.wait_for("wharf describe copy/app", "is also the folder of service shop/app");
+
+    project.ok("mkdir /srv/root; sed \"s|volumes: .*|volumes: ['/:/rootfs:ro']}|\" compose.yaml >/srv/root/compose.yaml");
+    project.ok("cd /srv/root; ! wharf up -d --wait-timeout 3");
+    project.wait_for("wharf describe root/app", "add `pid: host`");
 
     let moved =
         "wharf down; mkdir /srv/new; mv /srv/shop /srv/new; mkdir -p /srv/shop/data; cd /srv/new/shop";

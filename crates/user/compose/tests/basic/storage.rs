@@ -206,3 +206,11 @@ services:
     assert_eq!(translation.own_folders.len(), 2);
     assert!(translate(&files(), &text.replace("scale: 2", "deploy: {mode: global}")).is_err());
 }
+
+#[test]
+fn a_ci_runner_with_the_socket_of_docker_is_advised_to_run_docker_in_a_container() {
+    let text =
+        "services: {a: {image: gitea/act_runner, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}}";
+    let obstacles = translate(&files(), text).unwrap().obstacles;
+    assert!(format!("{obstacles:?}").contains("`image: docker:dind`"), "{obstacles:?}");
+}

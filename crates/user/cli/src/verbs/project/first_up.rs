@@ -7,6 +7,7 @@ use deploy_planner::home::with_setting;
 use model::{FeatureLevel, Node, Slot, VolumeKey};
 use serde_yaml::Value;
 
+use super::local_images::ask_docker;
 use crate::{
     exit::{Failure, OrFail as _},
     manifests::Input,
@@ -15,7 +16,7 @@ use crate::{
     verbs::{
         confirm::{agrees, confirm_danger, is_asked},
         data::volume::import::{self, Present},
-        deploy::apply::{Deployed, local_data, origin::Origin},
+        deploy::apply::{self, Deployed, Ownership, local_data},
     },
 };
 
@@ -66,11 +67,19 @@ fn edited(file: &Path) -> Option<String> {
 }
 
 /// Offers to fill new volumes with the local data that deploys do not send, such as the files of a database.
-pub(super) async fn offer_imports(client: &mut Client, input: &Input) -> Result<(), Failure> {
+pub(super) async fn offer_imports(
+    client: &mut Client,
+    input: &Input,
+    ownership: &Ownership,
+) -> Result<(), Failure> {
     let ([project], true) = (&input.projects[..], is_asked(input.consent)) else { return Ok(()) };
     let deployed = Deployed::read(client, &input.projects).await?;
-    Origin::new(project, input).check(project, input, &deployed)?;
-    for (name, folder) in local_data::importable(project, &deployed) {
+    let importable = local_data::importable(project, &deployed);
+    if !importable.is_empty() {
+        // After a refused deploy, the next `up` would start with an import that has become stale.
+        apply::preview(client, input.clone(), ownership).await?;
+    }
+    for (name, folder) in importable {
         let key = VolumeKey { namespace: project.namespace.clone(), name: name.clone(), slot: Slot::FIRST };
         let shown = local_data::shown(&folder);
         let labels = local_data::required_labels(project, name);
@@ -83,6 +92,13 @@ pub(super) async fn offer_imports(client: &mut Client, input: &Input) -> Result<
              Import it into the new volume {key}?"
         );
         if (node.is_some() || labels.is_empty()) && agrees(&question)? {
+            if runs_in_docker(&project.name).await {
+                return Err(Failure::new(format!(
+                    "cannot import {shown} while Docker runs the project {}",
+                    project.name
+                ))
+                .help("run `docker compose down`, and repeat the command"));
+            }
             import::run(client, &key, &folder, node, Present::Refuse).await?;
         } else {
             let command = local_data::import_command(project, name, &shown);
@@ -93,4 +109,10 @@ pub(super) async fn offer_imports(client: &mut Client, input: &Input) -> Result<
         }
     }
     Ok(())
+}
+
+/// Returns `false` without a working engine.
+async fn runs_in_docker(project: &str) -> bool {
+    let label = format!("label=com.docker.compose.project={project}");
+    ask_docker(&["ps", "--quiet", "--filter", label.as_str()]).await.is_some_and(|listed| !listed.is_empty())
 }

@@ -51,10 +51,15 @@ pub(super) async fn warn_of_others(
 /// Returns `None` without a working engine. Docker also prints the images that it has if it lacks others.
 async fn inspect(names: &BTreeSet<String>) -> Option<Vec<LocalImage>> {
     names.first()?;
+    let args = ["image", "inspect", "--"].into_iter().chain(names.iter().map(String::as_str));
+    serde_json::from_slice(&ask_docker(&Vec::from_iter(args)).await?).ok()
+}
+
+/// Returns the output of a command of Docker, or `None` if that is missing or does not answer in time.
+pub(super) async fn ask_docker(args: &[&str]) -> Option<Vec<u8>> {
     let mut command = Command::new("docker");
-    command.args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(ENGINE_TIMEOUT, command.output()).await.ok()?.ok()?;
-    serde_json::from_slice(&output.stdout).ok()
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    Some(timeout(ENGINE_TIMEOUT, command.output()).await.ok()?.ok()?.stdout)
 }
 
 impl LocalImage {

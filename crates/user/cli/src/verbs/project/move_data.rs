@@ -4,7 +4,7 @@
 //! the command can be repeated after any interruption. The earlier files of a folder are renamed, and never merged.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::Write as _,
     os::unix::fs::MetadataExt as _,
@@ -14,6 +14,7 @@ use std::{
 
 use client::{
     Client,
+    display::size,
     volumes::{self, VolumeView},
 };
 use compose::Translation;
@@ -124,7 +125,37 @@ async fn plan<'a>(
         }
         files::await_readable(client, key).await?;
     }
+    check_host(&moves)?;
     Ok(moves)
+}
+
+/// Refuses the moves if the host lacks GNU tar, or the space for the volumes whose size is known.
+fn check_host(moves: &[Move<'_>]) -> Result<(), Failure> {
+    let has_tar = || {
+        let version = Command::new("tar").arg("--version").output();
+        version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("GNU tar"))
+    };
+    if !moves.is_empty() && !has_tar() {
+        return Err(
+            Failure::new("--move-data needs GNU tar; nothing was changed").help("install it as `tar`")
+        );
+    }
+    let mut needed_bytes: BTreeMap<u64, u64> = BTreeMap::new();
+    for Move { from, to, .. } in moves {
+        let folder = to.ancestors().skip(1).find(|folder| folder.exists()).unwrap_or(to);
+        let needed = needed_bytes.entry(folder.metadata().or_cannot("read", folder)?.dev()).or_default();
+        *needed += from.used_bytes.unwrap_or(0);
+        let disk = rustix::fs::statvfs(folder).map_err(std::io::Error::from).or_cannot("read", folder)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        // File systems without a fixed size report no blocks.
+        if disk.f_blocks > 0 && *needed > free {
+            let (needed, free, folder) = (size(*needed), size(free), folder.display());
+            return Err(Failure::new(format!(
+                "the data needs {needed} in {folder}, which has {free} free; nothing was changed"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses to replace a folder that replicas have mounted, as a whole or in part: its data may be the newer one.

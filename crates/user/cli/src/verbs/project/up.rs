@@ -51,7 +51,8 @@ pub(super) async fn run(
         if first_up::offer_folders(client, &input).await? {
             input = read(global, &mut args)?;
         }
-        first_up::offer_imports(client, &input).await?;
+        let prune = args.creation.remove_orphans && args.services.named.is_empty();
+        first_up::offer_imports(client, &input, &Ownership { prune, ..Ownership::default() }).await?;
     }
     let global = global.in_namespace(input.namespace.clone());
     if args.detach || args.wait || args.no_start || mode == Mode::DryRun {

@@ -21,8 +21,8 @@ use volume_archive::{WriteError, write_folder};
 use super::archive::{self, Upload};
 use crate::{
     exit::{Failure, OrFail as _},
-    host_name::host_name,
     output::eprint,
+    this_node::this_node,
 };
 
 const NEEDS_ROOT: &str = "containers write files as other users; repeat the command as root";
@@ -86,10 +86,10 @@ async fn choose_node(client: &mut Client, listing: &Listing) -> Result<String, F
     let nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
     let is_usable =
         |view: &&NodeView| view.readiness == NodeReadiness::Ready && view.node.scheduling.is_open();
-    let here = host_name();
+    let here = this_node(client).await?.map(|node| node.to_string());
     let score = |name: &String| {
         let volumes = listing.volumes.iter().filter(|volume| volume.node == *name).count();
-        (volumes, *name == here, std::cmp::Reverse(name.clone()))
+        (volumes, Some(name) == here.as_ref(), std::cmp::Reverse(name.clone()))
     };
     let best = nodes.iter().filter(is_usable).map(|view| view.node.info.name.to_string()).max_by_key(score);
     best.ok_or_else(|| Failure::new("no node is ready and takes replicas").help("see `wharf get nodes`"))
