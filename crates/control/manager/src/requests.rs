@@ -280,7 +280,7 @@ impl<C: Codec> Manager<C> {
         let state = self.proposed_state();
         if let Some(revision) = state.revision(&service, to) {
             self.check_own_ports(&service, &revision.template)?;
-            if self.kept_service(&service)?.spec.predates_members(&revision.template) {
+            if state.is_outgrown(self.kept_service(&service)?, &revision.template) {
                 return Err(RequestError::Invalid(format!(
                     "revision {to} of {service} has no check for the primary, so each of its replicas would accept \
                      writes to its own data; to return to it, deploy its file with one replica"

@@ -22,7 +22,7 @@ use store::State;
 
 use crate::{
     draft::Draft,
-    error_rates, refusals, rollout,
+    error_rates, members, refusals, rollout,
     slot_replica::SlotReplica,
     stages,
     startup::{self, Dependencies},
@@ -77,8 +77,8 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
     let Some((reason, cause)) = found else { return Verdict::Continue };
     match on_failure {
         OnFailure::Rollback => match rollback_target(draft.state, draft.service, draft.target) {
-            Some(back_to) => Verdict::RollBack { back_to, reason },
-            None => Verdict::Pause { reason, cause },
+            Some(back_to) if !members::loses_writes(draft, back_to) => Verdict::RollBack { back_to, reason },
+            Some(_) | None => Verdict::Pause { reason, cause },
         },
         OnFailure::Pause | OnFailure::Continue => Verdict::Pause { reason, cause },
     }
@@ -165,7 +165,7 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
         |number| state.revision(key, number).is_some_and(|one| one.status == RevisionStatus::Stable);
     let is_harmless = |earlier: &Arc<Revision>| {
         !service.was_script(earlier)
-            && !service.spec.predates_members(&earlier.template)
+            && !state.is_outgrown(service, &earlier.template)
             && state.data_hidden_by(service, &earlier.template).is_none()
     };
     let may_run = |number: &RevisionNumber| {

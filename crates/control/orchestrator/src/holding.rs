@@ -21,7 +21,7 @@ pub(crate) fn is_held_back(draft: &Draft<'_>) -> bool {
 ///
 /// There is none for a service with volumes of its own that never rolls back, because an earlier attempt may have changed
 /// their data in a way that the previous revision does not understand. Nor is there one that would keep others away from
-/// a volume that is to be shared.
+/// a volume that is to be shared, or that would be no member.
 pub(crate) fn stand_in(draft: &Draft<'_>) -> Option<RevisionNumber> {
     let spec = &draft.service.spec;
     let may_go_back =
@@ -31,7 +31,8 @@ pub(crate) fn stand_in(draft: &Draft<'_>) -> Option<RevisionNumber> {
     let template =
         |number| draft.state.revision(&draft.service.key, number).map(|revision| &revision.template);
     let (before, target) = (template(previous)?, template(draft.target)?);
-    (!before.own_volumes().any(|volume| target.shares(volume))).then_some(previous)
+    let takes_shared = before.own_volumes().any(|volume| target.shares(volume));
+    (!takes_shared && !spec.predates_members(before)).then_some(previous)
 }
 
 /// Whether an outdated replica stays although it serves nothing, because it may become ready again.

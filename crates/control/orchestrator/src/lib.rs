@@ -134,6 +134,10 @@ pub fn reconcile(
 fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
     rollout::record_progress(draft);
     failure::enforce(draft, failure::judge(draft));
+    if draft.target != draft.service.revision && members::ends_group(draft, draft.target) {
+        // This rollback changes the number of replicas, so the next plan continues.
+        return Outlook::default();
+    }
     shared_volumes::stop_conflicting(draft);
     rollout::replace(draft, ids);
     rollout::finish(draft);

@@ -4,7 +4,7 @@
 //! together, and the primary last. Members that are unready for a moment count as working, because they often are during
 //! a failover, and their votes may be needed for it.
 
-use model::{Desired, Millis, Slot, Timestamp, TransferPurpose, WaitingOn};
+use model::{Desired, Millis, RevisionNumber, Slot, Timestamp, TransferPurpose, WaitingOn};
 
 use crate::{draft::Draft, eviction::Eviction, rollout, scale, slot_replica::SlotReplica, waiting::Outlook};
 
@@ -28,6 +28,10 @@ pub(crate) enum Obstacle {
 pub(crate) fn obstacle(draft: &Draft<'_>, member: &SlotReplica<'_>) -> Option<Obstacle> {
     let has_group = draft.limits.has_members && draft.limits.wanted > 0 && !draft.service.instruction.halts();
     if !has_group || !is_present(member) || is_restored(draft, member) || is_founder(draft, member) {
+        return None;
+    }
+    // It is left from a group that was never founded, and must not delay the single replica.
+    if !draft.service.spec.has_members() && draft.limits.wanted == 1 && never_worked(draft, member) {
         return None;
     }
     let mut other_slots = draft.wanted_slots().filter(|slot| *slot != member.slot);
@@ -93,6 +97,24 @@ fn is_founder(draft: &Draft<'_>, member: &SlotReplica<'_>) -> bool {
     member.revision != draft.target
         && was_alone
         && others.all(|other| other.revision == draft.target && !other.was_ever_ready())
+}
+
+/// Whether a revision is from before the members, so that its return ends their group.
+pub(crate) fn ends_group(draft: &Draft<'_>, revision: RevisionNumber) -> bool {
+    let earlier = draft.state.revision(&draft.service.key, revision);
+    earlier.is_some_and(|it| draft.service.spec.predates_members(&it.template))
+}
+
+/// Whether the return of a revision ends a group in which another member than the first may have been the primary. The
+/// state learns a moment later than the observations that a group is founded.
+pub(crate) fn loses_writes(draft: &Draft<'_>, revision: RevisionNumber) -> bool {
+    ends_group(draft, revision) && draft.replicas().any(|it| it.slot != Slot::FIRST && it.was_ever_ready())
+}
+
+/// Whether a replica of an abandoned revision is known to have never been ready.
+fn never_worked(draft: &Draft<'_>, member: &SlotReplica<'_>) -> bool {
+    let is_abandoned = member.revision != draft.target && !draft.is_stable(member.revision);
+    is_abandoned && member.observed.is_some() && !member.was_ever_ready()
 }
 
 /// Whether a replica may still take part in its group.

@@ -163,6 +163,8 @@ impl FeatureLevel {
     pub const SLOW_REPLICAS: FeatureLevel = FeatureLevel(24);
     /// Drains that move all volumes. Only servers need this level.
     pub const MOVING_DRAINS: FeatureLevel = FeatureLevel(24);
+    /// A rollback or an undo ends a group of members that was never founded. Only servers need this level.
+    pub const UNFOUNDED_GROUPS: FeatureLevel = FeatureLevel(24);
     pub const DOMAIN_NAMES: FeatureLevel = FeatureLevel(24);
     /// `exclusive` of host paths.
     pub const EXCLUSIVE_FOLDERS: FeatureLevel = FeatureLevel(24);

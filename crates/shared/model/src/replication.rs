@@ -24,6 +24,12 @@ impl ServiceSpec {
             && earlier.main.health.primary.is_none()
     }
 
+    /// Returns the spec with one replica, which is no member.
+    pub fn without_members(&self) -> ServiceSpec {
+        let node_loss = NodeLoss { recover_after: None, ..self.node_loss };
+        ServiceSpec { replicas: 1, replication: Replication::Off, node_loss, ..self.clone() }
+    }
+
     /// Returns the time after which the volumes on a node that is down are replaced: those of a member by empty ones, and
     /// others by their last backup. `None`: they wait for the node.
     pub fn recover_after(&self) -> Option<Millis> {

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use model::{GroupMembership, NodeId, Replica, Replication, Slot, Volume, VolumeKey};
+use model::{
+    FeatureLevel, GroupMembership, MemberStart, NodeId, Replica, ReplicaTemplate, Replication, Service, Slot,
+    Volume, VolumeKey,
+};
 
 use crate::State;
 
@@ -40,6 +43,21 @@ impl State {
         let belongs =
             |volume: &&Arc<Volume>| self.membership(&volume.key).is_some_and(|it| it.group == own.group);
         self.volumes.of_namespace(&key.namespace).filter(belongs).cloned().collect()
+    }
+
+    /// Whether a template is from before the members, and cannot return. It can while slot 1 is still to found the group,
+    /// because no other slot has data then. The service continues [`model::ServiceSpec::without_members`].
+    pub fn is_outgrown(&self, service: &Service, earlier: &ReplicaTemplate) -> bool {
+        let is_unfounded = || {
+            let mut memberships = self.own_volumes(service).into_iter().filter_map(|it| it.membership);
+            memberships.any(|it| it.start == MemberStart::First)
+        };
+        let was_alone = || {
+            let others = self.replicas_of(&service.key).filter(|it| it.slot != Slot::FIRST);
+            others.filter_map(|it| self.template_of(it)).all(|it| !service.spec.predates_members(&it))
+        };
+        service.spec.predates_members(earlier)
+            && !(self.level() >= FeatureLevel::UNFOUNDED_GROUPS && is_unfounded() && was_alone())
     }
 
     /// Whether the other members have all the data of a volume.

@@ -267,6 +267,9 @@ impl State {
                     key,
                     EventKind::RollbackStarted { from: to, back_to, reason: reason.clone() },
                 );
+                if self.revision(key, back_to).is_some_and(|it| next.spec.predates_members(&it.template)) {
+                    self.return_to_single(&mut next, at);
+                }
                 next.revision = back_to;
                 next.rollout.awaited_run = None;
                 next.rollout.available = 0;

@@ -86,6 +86,13 @@ impl State {
         }
     }
 
+    /// Leaves one replica to a service that returns to a revision from before its members. See [`State::is_outgrown`].
+    pub(super) fn return_to_single(&mut self, next: &mut Service, at: Timestamp) {
+        next.spec = next.spec.without_members().into();
+        let change = "returns to one replica without `replication`".to_owned();
+        self.record_service_event(at, &next.key, EventKind::Applied { change, slot: None });
+    }
+
     /// Stops all members, and continues from these copies. With full replication, all other slots begin empty.
     ///
     /// `earlier` is the membership of a copy that returns. The other slots then return to their copies of that time.

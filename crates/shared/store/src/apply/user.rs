@@ -309,6 +309,9 @@ impl State {
         if service.revision == to && service.spec.template == next.spec.template {
             return Ok((Outcome::Unchanged { revision: to }, Changes::default()));
         }
+        if service.spec.predates_members(&revision.template) {
+            self.return_to_single(&mut next, at);
+        }
         self.record_deployed_images(&key, &next.spec, &next.annotations, at);
         next.advance_generation(to);
         next.resumes = service.instruction.halts();
