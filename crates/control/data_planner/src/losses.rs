@@ -10,7 +10,10 @@ use model::{
 };
 use store::{ReportedCopies, State};
 
-use crate::{Now, Recovery, members::ready_members};
+use crate::{
+    Now, Recovery,
+    members::{has_joined, ready_members, ready_primary},
+};
 
 #[derive(Clone, Debug)]
 pub enum Remedy<'a> {
@@ -30,6 +33,12 @@ pub enum Obstacle {
         "member {0} is not ready; if the members cannot recover, `wharf backup restore` restarts them from a backup"
     )]
     Unready(Slot),
+    #[error(
+        "member {0} is not ready, and its vote may be needed; the primary has all the data, so start that member, or wait for it"
+    )]
+    Voteless(Slot),
+    #[error("it is the primary, and member {0} is not ready; repair that member first")]
+    Primary(Slot),
     #[error("{0} is being moved or restored; `wharf backup status` and `wharf volume ls` show the progress")]
     Changing(VolumeKey),
     #[error("no other node can take it: {0}")]
@@ -80,7 +89,7 @@ pub fn due_at(cluster: ReportedCopies<'_>, volume: &Volume) -> Option<Timestamp>
 pub fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Result<Remedy<'a>, Obstacle> {
     let (state, key) = (cluster.state, &volume.key);
     if state.membership(key).is_some() {
-        return node_for_empty(cluster, key).map(Remedy::Empty);
+        return node_for_empty(cluster, key, None).map(Remedy::Empty);
     }
     let recovery = last_backups(cluster, volume, now)?;
     if !recovery.0.is_empty() {
@@ -107,7 +116,14 @@ pub fn backup_age(state: &State, volume: &Volume, now: Now) -> Option<Millis> {
 }
 
 /// Returns the node on which the member with a volume may begin empty now: its own one, if that can take it.
-pub fn node_for_empty(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<NodeId, Obstacle> {
+///
+/// All others have to be ready. If a user has asked for it, a ready primary with all the data is enough, as long as the rest
+/// can vote: the emptied member loses its vote, and a group without a majority could not admit it again.
+pub fn node_for_empty(
+    cluster: ReportedCopies<'_>,
+    key: &VolumeKey,
+    requested_at: Option<Timestamp>,
+) -> Result<NodeId, Obstacle> {
     let ReportedCopies { state, observed } = cluster;
     let volume = state.membership(key).and(state.volumes().get(key)).ok_or(Obstacle::NoMember)?;
     let service = state.mounting_services(key).next().ok_or(Obstacle::Alone)?;
@@ -116,8 +132,14 @@ pub fn node_for_empty(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<No
         Vec::from_iter((1..=service.wanted()).filter_map(Slot::new).filter(|slot| *slot != key.slot));
     others.first().ok_or(Obstacle::Alone)?;
     let has_ready = |slot: &Slot| ready_members(cluster, service).any(|member| member.slot == *slot);
-    if let Some(slot) = others.into_iter().find(|slot| !has_ready(slot)) {
-        return Err(Obstacle::Unready(slot));
+    let primary = ready_primary(cluster, service).filter(|_| state.is_fully_replicated(key));
+    for slot in others.into_iter().filter(|slot| !has_ready(slot)) {
+        match primary {
+            None => return Err(Obstacle::Unready(slot)),
+            Some(primary) if primary == key.slot => return Err(Obstacle::Primary(slot)),
+            Some(_) if requested_at.is_some_and(|now| has_joined(cluster, service, slot, now)) => {}
+            Some(_) => return Err(Obstacle::Voteless(slot)),
+        }
     }
     let (group, present) = (state.volume_group([key]), volume.current.node);
     let is_open =

@@ -1,7 +1,12 @@
 //! Says which member has all the data of its group, also while none is running, and which one a backup reads.
 
-use model::{Desired, MemberStart, Replica, Service, Slot, Volume, VolumeKey};
+use model::{
+    ContainerState, Desired, MemberStart, Millis, Replica, Service, Slot, Timestamp, Volume, VolumeKey,
+};
 use store::ReportedCopies;
+
+/// The time in which a member that has started takes its place in the group, although it may still copy data.
+const JOINING: Millis = Millis::from_secs(30);
 
 /// Whether a member is known to work with the current copies of its volumes.
 fn is_ready(ReportedCopies { state, observed }: ReportedCopies<'_>, member: &Replica) -> bool {
@@ -64,6 +69,23 @@ fn leading_member(cluster: ReportedCopies<'_>, service: &Service) -> Option<Slot
         |member: &Replica| cluster.observed.replica(member.id).is_some_and(|seen| seen.is_primary);
     let candidates = ready_members(cluster, service).filter(|member| !has_role || is_primary(member));
     Some(candidates.min_by_key(|member| (!is_primary(member), member.slot))?.slot)
+}
+
+pub(crate) fn ready_primary(cluster: ReportedCopies<'_>, service: &Service) -> Option<Slot> {
+    service.spec.template.main.health.primary.as_ref().and(leading_member(cluster, service))
+}
+
+/// Whether the member in a slot has been running with its current copies for [`JOINING`].
+pub(crate) fn has_joined(cluster: ReportedCopies<'_>, service: &Service, slot: Slot, now: Timestamp) -> bool {
+    let ReportedCopies { state, observed } = cluster;
+    let is_steady = |it: &model::ContainerObserved| matches!(it.state, ContainerState::Running { since, .. } if since + JOINING <= now);
+    state.replicas_of(&service.key).any(|member| {
+        member.slot == slot
+            && member.fills_slot()
+            && member.node.is_some_and(|node| observed.is_ready(node))
+            && !state.has_replaced_copy(member)
+            && observed.replica(member.id).is_some_and(|seen| seen.containers.iter().any(is_steady))
+    })
 }
 
 pub fn ready_members<'a>(

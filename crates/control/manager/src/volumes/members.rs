@@ -74,6 +74,16 @@ pub(super) fn awaited_member(copies: ReportedCopies<'_>, replica: &Replica) -> O
             return Some(conflict);
         }
     }
+    let is_removed =
+        |key: &&VolumeKey| state.volumes().next_copy(key).is_some_and(|copy| state.node(copy.node).is_none());
+    if let Some(volume) = uses.iter().map(|used| &used.key).find(is_removed)
+        && ready_members(copies, service).next().is_some()
+    {
+        return Some(format!(
+            "its volume {volume} was on a removed node; it begins empty, and the other members fill it, once they are \
+             ready and another node can take it"
+        ));
+    }
     let reachable = || state.replicas_of(&service.key).filter(|member| state.is_on_live_node(member));
     let stopping = reachable().find(|member| {
         member.stop_reason == Some(StopReason::VolumesCopied)

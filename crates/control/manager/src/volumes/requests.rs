@@ -49,10 +49,12 @@ impl<C: Codec> Manager<C> {
                 VolumeChange::Restore { volume, copy }
             }
             VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
-            VolumeRequest::Empty { volume } => match node_for_empty(self.proposed_copies(), &volume) {
-                Ok(node) => VolumeChange::Empty { volume, node },
-                Err(obstacle) => return Err(VolumeError::NotEmptied { volume, obstacle }.into()),
-            },
+            VolumeRequest::Empty { volume } => {
+                match node_for_empty(self.proposed_copies(), &volume, Some(now)) {
+                    Ok(node) => VolumeChange::Empty { volume, node },
+                    Err(obstacle) => return Err(VolumeError::NotEmptied { volume, obstacle }.into()),
+                }
+            }
             VolumeRequest::Retire { volume } if self.proposed_state().level() >= FeatureLevel::RECOVERY => {
                 VolumeChange::Retire { volume }
             }

@@ -23,6 +23,8 @@ pub(crate) struct Agent {
     pub(crate) hangs: bool,
     /// Its replicas do not end when they are told to stop.
     pub(crate) stops_slowly: bool,
+    /// Its replicas run without becoming ready.
+    pub(crate) never_ready: bool,
     pub(crate) memory: Bytes,
     pub(crate) images: Vec<NodeImage>,
     pub(crate) subnet: Option<Subnet>,
@@ -61,6 +63,7 @@ impl Agent {
             session: None,
             hangs: false,
             stops_slowly: false,
+            never_ready: false,
             memory: Bytes(8 << 30),
             images: vec![NodeImage::named("hello:latest", digest(1))],
             subnet: None,
@@ -237,6 +240,7 @@ impl Agent {
             let report = match desired {
                 Desired::Prepared => self.apply_event(id, ReplicaEvent::Prepared, now),
                 Desired::Running if is_over => continue,
+                Desired::Running if self.never_ready => self.apply_event(id, ReplicaEvent::Unready, now),
                 Desired::Running => self.apply_event(id, ReplicaEvent::Ready, now),
                 Desired::Stopped if self.stops_slowly => continue,
                 Desired::Stopped => self.apply_event(id, ReplicaEvent::Removed, now),

@@ -96,7 +96,7 @@ pub enum Volume {
     },
     /// Empty the volumes of one member of a replicated service, so that the others fill them again
     #[command(
-        after_help = "For services with `replication`, and only while all other members are ready. The member stops, and starts \
+        after_help = "For services with `replication`, and only while the others are ready, or running beside a ready primary. The member stops, and starts \
                             with WHARF_START=join: on another node if its own is lost. The earlier data is kept for a day."
     )]
     Empty {

@@ -74,6 +74,13 @@ impl Test {
         (0..4).for_each(|_| drop(self.run("advance 1s")));
     }
 
+    fn deploy_unready(&mut self, apply: &str) {
+        self.script.cluster.agents.values_mut().for_each(|agent| agent.never_ready = true);
+        self.run(apply);
+        self.settle();
+        self.script.cluster.agents.values_mut().for_each(|agent| agent.never_ready = false);
+    }
+
     fn add_node(&mut self, node: u64) {
         self.run(&format!("hello n{node} level={}", FeatureLevel::NEWEST.0));
     }
@@ -261,6 +268,73 @@ fn empties_one_member_at_a_time() {
         &Test::new("").ask(VolumeRequest::Empty { volume: data() }),
         "only the volumes of services with",
     );
+}
+
+#[test]
+fn empties_a_standby_beside_a_ready_primary_while_the_third_member_can_vote() {
+    let mut test = Test::with_members(&format!("{FULL} primary=check"));
+    let old = test.all_copies();
+    let mut empty_after = |seconds: u32, number: u32| {
+        test.tell(1, "promotes", "");
+        test.tell(3, "sees", "unready");
+        test.script.line(&format!("advance {seconds}s"), "advance");
+        test.tell(3, "sees", "unready");
+        test.ask(VolumeRequest::Empty { volume: slot(number) })
+    };
+    assert_contains(&empty_after(0, 2), "its vote may be needed; the primary has all the data");
+    assert_contains(&empty_after(30, 1), "it is the primary, and member 3 is not ready");
+    empty_after(30, 2);
+    assert_eq!([test.copy(1), test.copy(3)], [old[0], old[2]]);
+    assert_ne!(test.copy(2), old[1]);
+}
+
+#[test]
+fn a_member_of_a_removed_node_waits_without_advising_a_restore() {
+    let mut test = Test::with_members(FULL);
+    let node = test.copy(2).node;
+    test.lose(node.0, 30);
+    test.change_backups(BackupChange::Restore { restores: Default::default(), lost: Some(node) });
+    test.settle();
+    assert_contains(&test.waiting_on(), "the other members fill it");
+    assert!(!test.problems().contains("restore"), "{}", test.problems());
+}
+
+#[test]
+fn a_failed_founder_gives_its_volume_back_to_the_single_replica_and_can_try_again() {
+    let mut test = Test::new("");
+    let (own, apply) = (test.copy(1), format!("{FULL} primary=check"));
+    test.deploy_unready(&apply);
+    let group = test.group();
+    test.script.line(&format!("n{} sees db.1@2 failed", own.node.0), "sees");
+    test.script.line("tick", "tick");
+    test.settle();
+    assert_eq!((test.starts().as_str(), test.writers()), ("-", vec![own]));
+    let phase = &test.view().state.services().next().unwrap().rollout.phase;
+    assert!(matches!(phase, model::RolloutPhase::RolledBack { .. }), "{phase:?}");
+
+    test.run(&apply);
+    test.settle();
+    assert_eq!((test.starts().as_str(), test.copy(1)), ("first join join", own));
+    assert_ne!(test.group(), group);
+}
+
+#[test]
+fn an_undo_returns_to_the_single_replica_only_until_the_group_is_founded() {
+    for is_founded in [false, true] {
+        let mut test = Test::new("");
+        let own = test.copy(1);
+        test.deploy_unready(&format!("{FULL} primary=check"));
+        if is_founded {
+            test.settle();
+            test.script.line(&format!("n{} promotes db.1@2", own.node.0), "promotes");
+            test.settle();
+            assert_contains(&test.run("undo # db"), "has no check for the primary");
+        } else {
+            test.run("undo # db");
+            test.settle();
+            assert_eq!((test.starts().as_str(), test.writers()), ("-", vec![own]));
+        }
+    }
 }
 
 #[test]
