@@ -3,11 +3,15 @@
 import os
 import re
 import shutil
+import socket
+import struct
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import group
+import psutil
 
 FOLDER = Path(os.environ["PGDATA"])
 PORT = os.environ.get("PGPORT", "5432")
@@ -22,6 +26,8 @@ COPYING = group.STATE / "copying"
 # The id of the group that has this data. Standbys get the file with their copy.
 GROUP_FILE = FOLDER / "wharf_group"
 ALPINE_USER = 70
+# The message SSLRequest of PostgreSQL's protocol, which is answered without a login.
+GREETING = struct.pack("!ii", 8, 80877103)
 
 
 def exists() -> bool:
@@ -49,11 +55,7 @@ def parse_options(arguments: list[str]) -> dict[str, str]:
 def prepare() -> None:
     """Removes what a loss of power has left, and refuses data that this member must not run."""
     FOLDER.mkdir(parents=True, exist_ok=True)
-    if COPYING.exists():
-        print("member: removing an incomplete copy of the primary's data", flush=True)
-        subprocess.run(["find", FOLDER, "-mindepth", "1", "-delete"], check=True)
-        subprocess.run(["sync", "--file-system", FOLDER], check=True)
-        COPYING.unlink()
+    remove_incomplete_copy()
     if exists():
         check_data()
     elif os.getuid() == 0:
@@ -65,14 +67,26 @@ def prepare() -> None:
         lock.unlink(missing_ok=True)
 
 
+def remove_incomplete_copy() -> None:
+    if COPYING.exists():
+        print("member: removing an incomplete copy of the primary's data", flush=True)
+        subprocess.run(["find", FOLDER, "-mindepth", "1", "-delete"], check=True)
+        subprocess.run(["sync", "--file-system", FOLDER], check=True)
+        COPYING.unlink()
+
+
 def check_data() -> None:
+    guide = '"Upgrade to a new major version" in the guide "Survive the loss of a host"'
     version, major = (FOLDER / "PG_VERSION").read_text().strip(), os.environ["PG_MAJOR"]
     if version != major:
-        sys.exit(f"member: {FOLDER} has data of PostgreSQL {version}, not {major}; set BASE to postgres:{version}")
+        sys.exit(
+            f"member: {FOLDER} has data of PostgreSQL {version}, not {major}; set BASE to postgres:{version}, "
+            f"or follow {guide}"
+        )
     if (FOLDER / "PG_VERSION").stat().st_uid == ALPINE_USER != os.getuid():
         sys.exit(
             f"member: {FOLDER} has data of an Alpine image, which sorts text differently, so its indexes would give "
-            "wrong results here; dump it with that image, and restore the dump into a new volume"
+            f"wrong results here; move it with a dump, as in {guide}"
         )
     if group.START == "join" and not belongs_to_group():
         sys.exit(f"member: {FOLDER} has data that is not from this group; `wharf volume empty` sets it aside")
@@ -97,7 +111,8 @@ def adopt(arguments: list[str]) -> None:
     if ROLE not in run("SELECT rolname FROM pg_roles"):
         run(f"CREATE ROLE {ROLE} LOGIN SUPERUSER REPLICATION")
     if ROLE not in run("SELECT datname FROM pg_database"):
-        run(f"CREATE DATABASE {ROLE} TEMPLATE template0")
+        # As an owner, the role survives the import of a dump that drops all roles.
+        run(f"CREATE DATABASE {ROLE} OWNER {ROLE} TEMPLATE template0")
     # The image and your scripts change files such as postgresql.conf without a sync.
     subprocess.run(["sync", "--file-system", FOLDER], check=True)
 
@@ -119,13 +134,55 @@ def setting(name: str, arguments: list[str]) -> str:
     return subprocess.check_output(["postgres", "-C", name, *arguments], text=True).strip()
 
 
-def set_password() -> bool:
-    """Sets the password of the members on the primary, and returns whether that has worked."""
+def admits_standbys(host: str) -> bool:
+    """Whether a server accepts the login with which standbys copy and follow it."""
+    login = f"host={host} port={PORT} user={ROLE} replication=true connect_timeout=2"
+    command = ["timeout", "5", "psql", "--no-psqlrc", login, "--command", "IDENTIFY_SYSTEM"]
+    variables = os.environ | {"PGPASSWORD": PASSWORD}
+    return subprocess.run(command, env=variables, capture_output=True, check=False).returncode == 0
+
+
+def set_password() -> None:
+    """Sets the password of the members on the primary."""
     options = "-c synchronous_commit=local -c password_encryption=scram-sha-256"
     login = f"host={SOCKETS} port={PORT} user={ROLE} dbname={ROLE} options='{options}'"
     # Without a terminal, psql reads the password twice from its input. It sends only a hash, so no log can have it.
-    command = ["setsid", "--wait", "psql", "--no-psqlrc", login, "--command", r"\password"]
-    return subprocess.run(command, input=f"{PASSWORD}\n" * 2, text=True, capture_output=True, check=False).returncode == 0
+    command = ["setsid", "--wait", "timeout", "5", "psql", "--no-psqlrc", login, "--command", r"\password"]
+    subprocess.run(command, input=f"{PASSWORD}\n" * 2, text=True, capture_output=True, check=False)
+
+
+def hangs() -> bool:
+    """Whether the postmaster listens, but does not answer. Patroni misses that, because it keeps its connection."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(3)
+        try:
+            connection.connect(f"{SOCKETS}/.s.PGSQL.{PORT}")
+            connection.sendall(GREETING)
+            connection.recv(1)
+        except OSError as error:
+            return isinstance(error, TimeoutError | BlockingIOError)
+    return False
+
+
+def processes() -> list[psutil.Process]:
+    return [it for it in psutil.process_iter(["name", "cmdline"]) if it.info["name"] == "postgres" and it.info["cmdline"]]
+
+
+def is_in_use() -> bool:
+    return COPYING.exists() or bool(processes())
+
+
+def replayed_file() -> str | None:
+    """Returns the file of the log that a starting server replays or waits for."""
+    titles = "\n".join(" ".join(it.info["cmdline"]) for it in processes())
+    found = re.search(r"startup .*\b([0-9A-F]{24})", titles)
+    return found and found[1]
+
+
+def kill() -> None:
+    for process in processes():
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
 
 
 def copy(program: str, arguments: list[str]) -> int:
@@ -143,6 +200,9 @@ def stop() -> None:
     """Stops a server that Patroni has left running, as it does after `member leave`."""
     if (FOLDER / "postmaster.pid").exists():
         subprocess.run(["pg_ctl", "stop", "--mode", "fast"], check=False)
+    # Patroni starts each server as a standby. If the group is never founded, a single server returns to this data.
+    if group.START == "first":
+        (FOLDER / "standby.signal").unlink(missing_ok=True)
 
 
 def write_durably(path: Path, text: str) -> None:

@@ -3,6 +3,7 @@
 A commit returns when one standby has it too. Patroni promotes only a standby that has all such commits.
 """
 
+import functools
 import http.client
 import json
 import ssl
@@ -16,18 +17,35 @@ import group
 # PostgreSQL's settings that all members take from etcd. A member publishes its values when it starts.
 SHARED = """max_connections max_locks_per_transaction max_prepared_transactions max_replication_slots max_wal_senders
     max_worker_processes track_commit_timestamp wal_level wal_keep_size hba_file ident_file""".split()  # noqa: SIM905
+# Patroni would silently replace lower values by its defaults.
+LOWEST = {"max_connections": 25, "max_locks_per_transaction": 32, "max_replication_slots": 4, "max_wal_senders": 3}
+LOWEST |= {"max_worker_processes": 2, "wal_keep_size": 16}
 SETTINGS_KEY = f"/service/{group.SERVICE}/config"
 NO_PRIMARY = "the standby receives no changes from a primary"
+
+
+@functools.cache
+def shared_settings(*arguments: str) -> dict[str, str]:
+    parameters = {name: database.setting(name, list(arguments)) for name in SHARED}
+    # A standby can catch up from this many megabytes of the log. Replication slots would outlast a return to one server.
+    if parameters["wal_keep_size"] == "0":
+        parameters["wal_keep_size"] = "1024"
+    for name, lowest in LOWEST.items():
+        if int(parameters[name]) < lowest:
+            sys.exit(f"member: {name} is {parameters[name]}, but Patroni needs at least {lowest}")
+    return parameters
+
+
+def has_own_settings(arguments: list[str]) -> bool:
+    """Whether the settings of the group are those that this member would publish."""
+    return call("GET", "/config")[1].get("postgresql", {}).get("parameters") == shared_settings(*arguments)
 
 
 def publish_settings(arguments: list[str]) -> bool:
     """Stores the settings of the whole group in etcd, and returns whether that has worked."""
     if (stored := etcd.ask("localhost", "get", SETTINGS_KEY, "--print-value-only")) is None:
         return False
-    parameters = {name: database.setting(name, arguments) for name in SHARED}
-    # A standby can catch up from this much of the log. Replication slots would outlast a return to one server.
-    if parameters["wal_keep_size"] == "0":
-        parameters["wal_keep_size"] = "1GB"
+    parameters = shared_settings(*arguments)
     settings = {
         # The lowest values that Patroni accepts. A lost primary is replaced after `ttl` seconds.
         "ttl": 20,
@@ -86,6 +104,7 @@ def command(options: dict[str, str]) -> list[str]:
         },
     }
     for program in database.COPY_PROGRAMS:
+        (group.RUN / program).unlink(missing_ok=True)
         (group.RUN / program).symlink_to("/usr/local/bin/member")
     # After a crash, Patroni needs this file before it writes it.
     (group.RUN / "postgresql.conf").write_text(f"include '{own_file}'\n")
@@ -108,9 +127,16 @@ def call(method: str, path: str, body: dict | None = None) -> tuple[int, dict]:
         connection.close()
 
 
-def state() -> str:
-    """Returns `primary`, `standby` if this member could take over, or else the reason why not."""
-    status, answer = call("GET", "/primary")
+def members() -> list[dict]:
+    return call("GET", "/cluster")[1].get("members", [])
+
+
+def primary() -> str | None:
+    return next((member["name"] for member in members() if member["role"] == "leader"), None)
+
+
+def state(status: int, answer: dict) -> str:
+    """Turns the result of `GET /primary` into `primary`, `standby` if this member could take over, or the reason why not."""
     if answer.get("state") != "running":
         return f"PostgreSQL is not running: {answer.get('state', 'Patroni does not answer')}"
     if status == 200 and answer["role"] == "primary":
@@ -125,10 +151,6 @@ def state() -> str:
 
 
 def leave() -> None:
-    def primary() -> str | None:
-        members = call("GET", "/cluster")[1].get("members", [])
-        return next((member["name"] for member in members if member["role"] == "leader"), None)
-
     first = group.NAMES[0]
     if primary() != first:
         subprocess.run(["patronictl", "switchover", "--candidate", first, "--force"], check=False)

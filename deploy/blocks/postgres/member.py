@@ -7,21 +7,28 @@
 
 import os
 import pwd
+import re
 import signal
 import subprocess
 import sys
 import time
+from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Thread
+from typing import IO
 
 import database
 import etcd
 import failover
 import group
+from repairs import Repair, Repairs
 
 # A running standby stays ready for this long without a primary, which is longer than a failover takes.
 FAILOVER_S = 45
+# A primary that lacks a standby tries their login this often.
+LOGIN_S = 10
 
 
 def serve(arguments: list[str]) -> None:
@@ -41,30 +48,79 @@ def serve(arguments: list[str]) -> None:
         while not etcd.become_voter():
             pause(store)
         group.accept_key()
-        if database.exists():
-            database.admit_members(arguments)
-            while not failover.publish_settings(arguments):
-                pause(store)
-        # Patroni ends first, so that it can hand the role of the primary over.
-        with running(failover.command(options)) as patroni:
-            watch(store, patroni)
+        copies = 0
+        while True:
+            if database.exists():
+                database.admit_members(arguments)
+                while not failover.publish_settings(arguments):
+                    pause(store)
+            repairs = Repairs(arguments, copies)
+            # Patroni ends first, so that it can hand the role of the primary over.
+            with running(failover.command(options), stderr=subprocess.PIPE) as patroni:
+                repair = watch(repairs, store, patroni)
+                report(repair.value)
+                if repair is Repair.GIVE_WAY:
+                    give_way(patroni)
+            copies = repairs.copies + (repair is Repair.COPY)
+            # The primary may have failed while Patroni stopped, and this data may be needed for its successor.
+            if repair is Repair.COPY and not database.processes() and database.admits_standbys(repairs.source):
+                database.write_durably(database.COPYING, "")
+            database.remove_incomplete_copy()
 
 
-def watch(*programs: subprocess.Popen) -> None:
-    """Reports the role of this member, until a program ends."""
-    ready_until = 0.0
-    # These steps follow once when the member first has the role. They are repeated if they fail.
-    first_steps = {"primary": database.set_password, "standby": failover.require_standby}
+def watch(repairs: Repairs, store: subprocess.Popen, patroni: subprocess.Popen) -> Repair:
+    """Reports the role of this member, until a repair needs the end of Patroni."""
+    errors = deque(["its log has the reason"], maxlen=1)
+    Thread(target=forward_log, args=(patroni.stderr, errors), daemon=True).start()
+    ready_until, next_login, requires_standby = 0.0, 0.0, False
     while True:
-        state = failover.state()
-        if state in first_steps and first_steps[state]():
-            del first_steps[state]
+        status, answer = failover.call("GET", "/primary")
+        state, now = failover.state(status, answer), time.monotonic()
+        # The password is wrong in a new group, with a new key, and after the import of a dump with all roles.
+        if state == "primary" and len(answer.get("replication", [])) < len(group.OTHERS) and now >= next_login:
+            next_login = now + LOGIN_S
+            if not database.admits_standbys("localhost"):
+                database.set_password()
+        if state == "standby" and not requires_standby:
+            requires_standby = failover.require_standby()
         if state in ("primary", "standby"):
-            ready_until = time.monotonic() + FAILOVER_S
-        elif state == failover.NO_PRIMARY and time.monotonic() < ready_until:
-            state = "standby"
-        report(state)
-        pause(*programs)
+            ready_until = now + FAILOVER_S
+        failure = f"{Repair.FAIL.value}: {errors[0]}"
+        if state == failover.NO_PRIMARY and now < ready_until:
+            report("standby")
+        else:
+            report(failure if repairs.failed_rounds and answer.get("state") != "running" else state)
+        match repairs.due(answer, state, now):
+            case None:
+                pass
+            case Repair.RESTART:
+                print(f"member: {Repair.RESTART.value}: {answer['pending_restart_reason']}", flush=True)
+                failover.call("POST", "/restart", {"restart_pending": True})
+            case Repair.FAIL:
+                sys.exit(f"member: {failure}")
+            case repair:
+                return repair
+        pause(store, patroni)
+
+
+def forward_log(lines: IO[bytes], errors: deque[str]) -> None:
+    """Copies the output of Patroni and PostgreSQL, and keeps the errors that can end a server."""
+    for line in lines:
+        with suppress(OSError):
+            os.write(sys.stderr.fileno(), line)
+        if found := re.search(rb"(?:FATAL|PANIC):  (?!the database system is)(.*)", line):
+            errors.append(found[1].decode(errors="replace"))
+
+
+def give_way(patroni: subprocess.Popen) -> None:
+    """Ends a server that does not react to signals. A working Patroni then releases the role of the primary at once."""
+    patroni.terminate()
+    database.kill()
+    try:
+        patroni.wait(10)
+    except subprocess.TimeoutExpired:
+        os.killpg(patroni.pid, signal.SIGKILL)
+    database.kill()
 
 
 def report(state: str) -> None:
@@ -84,8 +140,8 @@ def pause(*programs: subprocess.Popen) -> None:
 
 
 @contextmanager
-def running(command: list[str]) -> Iterator[subprocess.Popen]:
-    program = subprocess.Popen(command, start_new_session=True)
+def running(command: list[str], stderr: int | None = None) -> Iterator[subprocess.Popen]:
+    program = subprocess.Popen(command, stderr=stderr, start_new_session=True)
     try:
         yield program
     finally:

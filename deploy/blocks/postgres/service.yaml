@@ -22,7 +22,7 @@ services:
       # member.py keeps the role in this file, or the reason why the member does not work.
       health:
         readiness:
-          exec: {command: [grep, -Eqx, primary|standby, /run/member/health]}
+          exec: {command: [sh, -c, "cat /run/member/health && grep -Eqx 'primary|standby' /run/member/health"]}
           interval: 2s
           timeout: 5s
           failures: 2

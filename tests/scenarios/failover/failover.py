@@ -196,15 +196,10 @@ class Life:
             expect("ALERT" in answer, f"port {port} admits a client without the certificate: {answer}")
 
     def stuck_standby(self) -> None:
-        """A standby waits for a file of the log that the primary no longer has."""
+        """A standby is unready for a reason that it does not repair by itself."""
         project = self.project
-        slot = next(member["slot"] for member in project.members() if not member.get("primary"))
-        receiver = project.sql("SELECT pid FROM pg_stat_wal_receiver", f"db.{slot}")
-        project.sh(f"wharf exec db.{slot} -- bash -c 'kill -STOP {receiver}'")
-        project.sql("ALTER SYSTEM SET wal_keep_size = 0; SELECT pg_reload_conf()")
-        project.sql("CREATE TABLE t (); DROP TABLE t; SELECT pg_switch_wal(); CHECKPOINT;" * 5)
-        project.sql("ALTER SYSTEM RESET wal_keep_size; SELECT pg_reload_conf()")
-        project.sh(f"wharf exec db.{slot} -- bash -c 'kill -CONT {receiver}'")
+        slot = project.standby()["slot"]
+        project.sql("SELECT pg_wal_replay_pause()", f"db.{slot}")
         wait_for("a problem", lambda: expect(f"db.{slot} on" in str(project.cluster.problems()), "none"))
         print(project.sh("wharf status", check=False))
         others = [member["id"] for member in project.members() if member["slot"] != slot]

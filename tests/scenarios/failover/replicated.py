@@ -125,6 +125,9 @@ class Project:
         expect(len(primaries) == 1, f"primaries: {primaries}")
         return primaries[0]
 
+    def standby(self) -> dict:
+        return next(member for member in self.members() if not member.get("primary"))
+
     def expect_members(self) -> None:
         """Fails unless wharf has three ready members, and PostgreSQL has two standbys that could take over."""
         roles = sorted((member["ready"], member["primary"]) for member in self.members())

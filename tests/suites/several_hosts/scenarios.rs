@@ -17,12 +17,28 @@ fn checks_and_repairs_do_no_harm_in_overload_and_with_stalled_daemons() {
     passes("no-harm", &[]);
 }
 
+#[test]
+fn postgres_block_chooses_its_repairs_and_checks_its_versions() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/failover/block_units.py");
+    let output = output_of(Command::new("python3").args(["-B", script]));
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+}
+
 mod needs_postgres {
     use super::*;
 
     #[test]
     fn failover_of_postgres_loses_no_commit_with_the_power_of_the_primary() {
         passes("failover", &["--rounds", "1"]);
+    }
+
+    mod full {
+        use super::*;
+
+        #[test]
+        fn postgres_members_repair_themselves_and_follow_the_guide_for_a_major_upgrade() {
+            passes("daily-use", &[]);
+        }
     }
 
     mod waiting {

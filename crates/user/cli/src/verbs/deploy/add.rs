@@ -35,7 +35,8 @@ macro_rules! content {
 fn content(block: Block) -> Content {
     match block {
         Block::Postgres => content!(
-            "postgres": "service.yaml", "Dockerfile", "member.py", "group.py", "database.py", "etcd.py", "failover.py"
+            "postgres": "service.yaml", "Dockerfile", "member.py", "group.py", "database.py", "etcd.py", "failover.py",
+            "repairs.py"
         ),
         Block::Garage => content!("garage": "service.yaml", "Dockerfile", "member.sh"),
     }
