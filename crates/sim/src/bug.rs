@@ -119,10 +119,28 @@ pub enum Bug {
     RestartScripts,
     /// The option `atomic` of a release does not reach the server.
     ForgetAtomic,
+    /// `recoverAfter` does not reach the server.
+    ForgetRecovery,
+    /// Nodes do not learn of `onPartition: stop`.
+    IgnoreFence,
+    /// Critical problems are not shown.
+    HideProblems,
+    /// The problems at the time of the last fault never end.
+    KeepProblems,
+    /// The readiness probes of working programs time out after a while.
+    FalseAlarm,
+    /// The log has each repair three times.
+    RepeatRepairs,
+    /// Agents report their primaries as standbys.
+    HideRole,
+    /// The directory lists all members as ready, and without their roles.
+    ListStandbys,
+    /// Agents do not report since when their replicas are primaries.
+    ForgetPromotion,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 58] = [
+    pub const ALL: [Bug; 67] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -181,5 +199,14 @@ impl Bug {
         Bug::HideFolder,
         Bug::RestartScripts,
         Bug::ForgetAtomic,
+        Bug::ForgetRecovery,
+        Bug::IgnoreFence,
+        Bug::HideProblems,
+        Bug::KeepProblems,
+        Bug::FalseAlarm,
+        Bug::RepeatRepairs,
+        Bug::HideRole,
+        Bug::ListStandbys,
+        Bug::ForgetPromotion,
     ];
 }

@@ -20,7 +20,8 @@
 //! - [`global`]: exactly the eligible nodes end with a replica of a global service.
 //! - [`problems`]: a lasting outage has a problem, and a healthy cluster has none.
 //! - [`repairs`]: no repair takes a working replica, or repeats without end.
-//! - [`primary`]: updates stop the primary of a database last, and clients reach at most one.
+//! - [`primary`]: updates stop the primary of a database last, and clients reach at most one, the last elected.
+//! - [`recoveries`]: a database leaves a lost host without a person, but not too early.
 //! - [`convergence`]: after the last fault, the cluster converges to the desired state in bounded time.
 //!
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
@@ -39,6 +40,7 @@ pub(crate) mod migrations;
 pub(crate) mod node_loss;
 pub(crate) mod primary;
 mod problems;
+mod recoveries;
 pub(crate) mod releases;
 pub(crate) mod repairs;
 pub(crate) mod runs;

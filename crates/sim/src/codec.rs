@@ -67,6 +67,16 @@ fn without_skipped_times(mut command: Command) -> Command {
     command
 }
 
+/// A deliberate bug: triples the repairs in a command.
+fn with_repeated_repairs(mut command: Command) -> Command {
+    if let Command::Progress { steps, .. } = &mut command {
+        let repairs =
+            Vec::from_iter(steps.iter().filter(|step| matches!(step, Step::Repair { .. })).cloned());
+        steps.extend([repairs.clone(), repairs].concat());
+    }
+    command
+}
+
 impl Codec for SimCodec {
     fn encode_command(&self, command: &Command) -> Vec<u8> {
         if self.bug == Some(Bug::SkipSilently) {
@@ -74,6 +84,9 @@ impl Codec for SimCodec {
         }
         if matches!(self.bug, Some(Bug::SkipPause | Bug::ShrinkBaseline)) {
             return WireCodec.encode_command(&self.with_wrong_stages(command.clone()));
+        }
+        if self.bug == Some(Bug::RepeatRepairs) {
+            return WireCodec.encode_command(&with_repeated_repairs(command.clone()));
         }
         if let (Some(Bug::StoreInvalidSpec), Command::Apply(apply)) = (self.bug, command) {
             let mut apply = apply.clone();

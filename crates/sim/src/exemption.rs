@@ -1,10 +1,11 @@
-//! The accepted reasons for which a check does not apply. A campaign prints in how many runs each one was needed.
+//! The accepted reasons for which a check does not apply. A campaign counts the runs that need each one, and
+//! fails if they exceed its ceiling.
 
 use crate::world::Context;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exemption {
-    /// The plan can lose volumes for good, so the cluster need not come to rest.
+    /// A service needs a volume that was lost with its node, so it need not come to rest.
     LostVolumes,
     /// A program fails again and again, so its replica never comes to rest.
     FailingProgram,
@@ -36,6 +37,16 @@ pub enum Exemption {
     HaltedService,
     /// A script starts twice, because one of its nodes was lost.
     ScriptOnLostNode,
+    /// A volume has returned to data from before a script. That is a problem until a user deploys again.
+    ScriptBeforeRestore,
+    /// A restored cluster leaves its DNS zones alone. That is a problem until a user confirms them.
+    ZonePausedAfterRestore,
+    /// A restored state does not know the last data of a volume whose transfer has failed, so its service waits for a user.
+    CopyUnknownAfterRestore,
+    /// The recovery of a host announces that a folder without a backup begins again without data, on another node.
+    FolderGivenUp,
+    /// The restore of a group gives a member on a drained or lost node a new volume instead of an empty copy.
+    MemberDisplacedByRestore,
 }
 
 impl Context {

@@ -53,6 +53,9 @@ impl World {
             node.removed_from.is_some_and(|from| from <= self.cx.now)
                 && view.state.node(node.info.id).is_some()
         })?;
+        if self.awaited_node == Some(node) {
+            return None;
+        }
         if view.state.backups().are_on() {
             return Some(self.host_recovery(view, self.nodes[node].info.id));
         }

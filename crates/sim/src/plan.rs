@@ -5,6 +5,7 @@ mod access;
 mod administration;
 mod data;
 mod draw;
+mod losses;
 mod manifest;
 mod members;
 mod releases;
@@ -23,6 +24,8 @@ use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, 
 pub(crate) use access::admin_client;
 pub(crate) use administration::ci_binding;
 pub(crate) use data::first_volume;
+pub use losses::has_host_losses;
+pub(crate) use losses::{Absence, Holder};
 pub(crate) use manifest::{PORT, ServiceDraft, images, key, name};
 pub(crate) use members::DATABASE;
 pub(crate) use request::{MembershipRequest, NodeAction, UserRequest, VolumeAction};
@@ -50,7 +53,7 @@ pub(crate) struct Plan {
     pub(crate) snapshot_every: u64,
     /// The service whose data the end of the plan puts at risk.
     pub(crate) database: Option<ServiceKey>,
-    /// Whether services may wait for ever for their data, so that the cluster need not converge.
+    /// Whether services may wait for ever for their data, so that these need not converge.
     pub(crate) may_lose_volumes: bool,
     /// The service with shared volumes that is stop-first in all its declarations.
     pub(crate) stop_first: Option<ServiceKey>,
@@ -181,6 +184,11 @@ pub(crate) enum Fault {
     },
     /// The host with that volume is switched off for good.
     DatabaseHostLost,
+    /// Takes a host of the database away.
+    Absence {
+        of: Holder,
+        absence: Absence,
+    },
     /// Fills the disk of the node that makes the next such pass of a transfer.
     DiskFills {
         pass: Pass,
@@ -392,6 +400,9 @@ impl Plan {
             if random.one_in(one_in) {
                 add(self, &mut random);
             }
+        }
+        if let Some(mut for_losses) = losses::generator(self.seed) {
+            self.add_host_losses(&mut for_losses);
         }
         self.requests.sort_by_key(|(at, _)| *at);
         self.faults.sort_by_key(|(at, _)| *at);

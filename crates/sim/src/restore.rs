@@ -74,7 +74,7 @@ impl World {
     /// Destroys all servers, and creates a new one from the backup, as `wharf cluster restore` does.
     pub(crate) fn restore_cluster(&mut self) {
         let Some(state) = self.backups.latest.take() else { return };
-        // The restore ends the time limits of failed transfers, so they are checked for the last time.
+        // The restore begins the time limits of failed transfers again, so they are checked before.
         self.check_interruptions();
         let server = self.servers.len();
         self.cx.log(format_args!("user: restores version {} on server {server}", state.version()));
@@ -131,8 +131,7 @@ impl World {
         self.losses = NodeLosses::default();
         self.attempts.note_restore();
         self.values.forget_acknowledged();
-        // The backup may be older than a volume. Its service then waits for a user, which convergence checks.
-        self.forget_interruptions();
+        self.restart_interruptions(state);
         // Replicas of the backup may have been stopped since, which is no fault of the restored cluster.
         self.plan.gentle = false;
     }

@@ -5,11 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use agent_core::Event as AgentEvent;
 use manager::{Event, Hello, Report, SessionId};
-use model::{DirectoryUpdate, Dispatch, FeatureLevel, Millis, Observed, Phase, Timestamp};
+use model::{
+    DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, FeatureLevel, ListedReplica, Millis, Observed,
+    Phase, Protocol, ReplicaRole, Timestamp,
+};
 
 use crate::{
     bug::Bug,
-    plan::images,
+    plan::{DATABASE, PORT, images},
     world::{AgentMessage, ServerMessage, SimEvent, World},
 };
 
@@ -132,7 +135,15 @@ impl World {
         self.send_to_server(session, AgentMessage::Report(report));
     }
 
-    pub(crate) fn send_to_server(&mut self, session: SessionId, message: AgentMessage) {
+    pub(crate) fn send_to_server(&mut self, session: SessionId, mut message: AgentMessage) {
+        if let AgentMessage::Hello(Hello { observed, .. }) | AgentMessage::Report(Report { observed, .. }) =
+            &mut message
+        {
+            for seen in observed {
+                seen.is_primary &= !self.cx.has(Bug::HideRole);
+                seen.timeline.promoted.take_if(|_| self.cx.has(Bug::ForgetPromotion));
+            }
+        }
         let delay = self.cx.random.millis(0, 40);
         let Some(link) = self.sessions.links.get_mut(&session).filter(|link| !link.is_cut) else { return };
         link.at_server = link.at_server.max(self.cx.now + delay);
@@ -201,6 +212,11 @@ impl World {
             };
             services.into_iter().for_each(|listed| Arc::make_mut(listed).split = None);
         }
+        if self.cx.has(Bug::ListStandbys) {
+            let (DirectoryUpdate::Full { nodes, .. } | DirectoryUpdate::Change { changed: nodes, .. }) =
+                &mut news;
+            nodes.values_mut().map(Arc::make_mut).for_each(list_standbys);
+        }
         if let DirectoryUpdate::Change { version, .. } = news
             && self.cx.has(Bug::IgnoreDirectory)
         {
@@ -245,6 +261,10 @@ impl World {
         }
         if self.cx.has(Bug::IgnoreStopFirst) {
             assignments.iter_mut().for_each(|assignment| assignment.is_stop_first = false);
+        }
+        if self.cx.has(Bug::IgnoreFence) {
+            let templates = assignments.iter_mut().map(|assignment| Arc::make_mut(&mut assignment.template));
+            templates.for_each(|template| template.on_partition = model::OnPartition::Continue);
         }
         if self.cx.has(Bug::RepeatScheduledTime) {
             assignments.iter_mut().for_each(|assignment| self.schedules.repeat_first_time(assignment));
@@ -317,5 +337,20 @@ impl World {
         };
         agent.session = None;
         self.cx.after_between(20, 1_000, SimEvent::AgentConnects { node, incarnation });
+    }
+}
+
+/// A deliberate bug: lists the members of a node like the replicas of any other service.
+fn list_standbys(entry: &mut DirectoryEntry) {
+    for member in Vec::from_iter(entry.replicas.extract_if(.., |it| it.role != ReplicaRole::Unchecked)) {
+        entry.endpoints.get_or_insert_default().insert(Endpoint {
+            protocol: Protocol::Tcp,
+            published: 8_000 + DATABASE as u16,
+            backend: std::net::SocketAddrV4::new(member.address, PORT),
+            accepts_ipv6: false,
+            count: 1,
+            address: None,
+        });
+        entry.replicas.insert(ListedReplica { is_ready: true, role: ReplicaRole::Unchecked, ..member });
     }
 }

@@ -226,6 +226,7 @@ impl World {
             if self.cx.has(Bug::SkipMigration) {
                 draft.spec.template.pre_deploy.clear();
             }
+            draft.spec.node_loss.recover_after.take_if(|_| self.cx.has(Bug::ForgetRecovery));
             if self.cx.has(Bug::RestartScripts) {
                 draft.spec.template.restart.when = RestartWhen::Always;
             }

@@ -18,6 +18,7 @@ use model::{
     Assignment, CopyHistory, CopyId, EnvValue, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeKey,
     VolumeUse,
 };
+use store::State;
 
 use crate::{
     Exemption,
@@ -32,6 +33,7 @@ pub(crate) use orders::{DiskFill, Pass};
 const REACTION: Millis = Millis(3_000);
 /// The node that has the files in pinned paths.
 const NODE_WITH_FOLDERS: usize = 0;
+const FENCED: &str = "a recovered volume has no writer on its lost host";
 
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
@@ -52,6 +54,12 @@ pub(crate) struct Volumes {
     uploaded: BTreeMap<CopyId, u64>,
     /// Copies whose data a user has replaced or removed. A node that has not learnt of that may still write to them.
     abandoned: BTreeSet<CopyId>,
+    /// The volumes whose data was replaced by a backup, or given up.
+    replaced: BTreeSet<VolumeKey>,
+    /// Copies that the cluster itself has replaced by a backup. Nothing may write to them any more.
+    fenced: BTreeSet<CopyId>,
+    /// The volumes without a backup that the recovery of their host has removed.
+    given_up: BTreeSet<VolumeKey>,
     /// Copies whose deletion a user has asked for.
     released: BTreeSet<CopyId>,
     asked_to_remove: BTreeSet<VolumeKey>,
@@ -97,8 +105,8 @@ impl Volumes {
         }
     }
 
-    pub(crate) fn has_replaced_data(&self) -> bool {
-        !self.abandoned.is_empty()
+    pub(crate) fn has_replaced_data(&self, volume: &VolumeKey) -> bool {
+        self.replaced.contains(volume)
     }
 
     fn is_used(&self, id: CopyId) -> bool {
@@ -163,10 +171,13 @@ impl World {
                 self.cx.log(format_args!("node {node}: the data of {volume} forks"));
                 self.volumes.forked.insert(volume.clone());
             }
-            // The recovery of a host announces that a folder without a backup begins again without data.
-            let is_given_up = self.nodes[NODE_WITH_FOLDERS].removed_from.is_some()
-                && self.volumes.asked_to_remove.contains(volume);
-            if copy.is_host_folder() && node != NODE_WITH_FOLDERS && !is_given_up {
+            if self.volumes.fenced.contains(copy) {
+                self.cx.violate(FENCED, format!("{id} starts on node {node} with copy {copy} of {volume}"));
+            }
+            if copy.is_host_folder()
+                && node != NODE_WITH_FOLDERS
+                && !self.cx.exempts(Exemption::FolderGivenUp, self.volumes.given_up.contains(volume))
+            {
                 self.cx.violate(
                     "pinned paths are mounted on the node with their files",
                     format!("{id} on node {node}"),
@@ -230,6 +241,12 @@ impl World {
         if self.cx.has(Bug::UnmountedVolumes) {
             self.volumes.copies.retain(|_, directory| directory.node != node);
         }
+    }
+
+    /// Iterates over the recovered volumes whose later writes are still on a node of the cluster.
+    pub(crate) fn volumes_with_left_writes(&self, state: &State) -> impl Iterator<Item = &VolumeKey> {
+        let left = self.volumes.fenced.iter().filter_map(|id| self.volumes.copies.get(id));
+        left.filter(|it| state.node(self.nodes[it.node].info.id).is_some()).map(|it| &it.volume)
     }
 
     /// Returns the answers of the nodes about a pinned path. `None` until the node with its files has joined.

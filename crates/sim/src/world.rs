@@ -160,6 +160,8 @@ pub(crate) struct World {
     pub(crate) repairs: Repairs,
     pub(crate) primary: Primary,
     pub(crate) losses: NodeLosses,
+    /// The node that stays away until the database has left it.
+    pub(crate) awaited_node: Option<usize>,
     pub(crate) attempts: Attempts,
     pub(crate) schedules: Schedules,
     pub(crate) scripts: ScriptStarts,
@@ -219,7 +221,8 @@ impl World {
             convergence: Convergence::default(),
             timing: Timing::default(),
             repairs: Repairs::default(),
-            primary: None,
+            primary: Primary::default(),
+            awaited_node: None,
             losses: NodeLosses::default(),
             attempts: Attempts::default(),
             schedules: Schedules::default(),
@@ -376,6 +379,7 @@ impl World {
             Fault::DatabaseHostLost => {
                 self.node_of_database().into_iter().for_each(|node| self.lose_host(node, Millis::ZERO))
             }
+            Fault::Absence { of, absence } => self.begin_absence(of, absence),
             Fault::Backup => self.back_up(),
             Fault::BackupInTransfer { reports } => self.backups.due_after_reports = Some(reports),
             Fault::BackupInRun { changes } => self.backups.due_after_run_changes = Some(changes),
@@ -395,7 +399,7 @@ impl World {
         self.plan.faults.push((self.cx.now + after, harm.on(node, &mut self.cx.random)));
     }
 
-    fn partition(&mut self, node: usize, lasts: Millis) {
+    pub(crate) fn partition(&mut self, node: usize, lasts: Millis) {
         self.nodes[node].unreachable_until = self.cx.now + lasts;
         self.cut_session(node);
     }
@@ -414,9 +418,11 @@ impl World {
             self.user_reads_at(server);
         }
         self.remove_lost_servers();
-        for node in &mut self.nodes {
+        for (index, node) in self.nodes.iter_mut().enumerate() {
             node.crash_after = None;
-            node.unreachable_until = self.cx.now;
+            if self.awaited_node != Some(index) {
+                node.unreachable_until = self.cx.now;
+            }
         }
     }
 }

@@ -261,6 +261,12 @@ impl World {
             (None, _) => Err("nothing listens"),
             (Some(lifecycle), _) if lifecycle.hangs(calm, now) => Err("timeout"),
             (Some(_), ProbeKind::Liveness) => Ok(()),
+            (Some(lifecycle), ProbeKind::Readiness)
+                if self.cx.has(Bug::FalseAlarm)
+                    && lifecycle.ready_from.is_some_and(|from| from + Millis(10_000) < now) =>
+            {
+                Err("timeout")
+            }
             (Some(_), ProbeKind::Primary) if is_primary => Ok(()),
             (Some(lifecycle), ProbeKind::Startup | ProbeKind::Readiness) if lifecycle.is_ready(calm, now) => {
                 Ok(())

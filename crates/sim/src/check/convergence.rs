@@ -17,6 +17,7 @@ use crate::{
     Exemption,
     agents::Node,
     behaviour::Behaviour,
+    bug::Bug,
     server::Server,
     world::{Context, World},
 };
@@ -24,14 +25,14 @@ use crate::{
 /// The time limit for convergence. The worst case is a rollout and then its rollback that both exceed their deadline,
 /// with retries.
 const CONVERGENCE_TIMEOUT: Millis = Millis(300_000);
-/// The time for which the other rules are checked in a cluster that need not converge.
-const WITHOUT_CONVERGENCE: Millis = Millis(90_000);
 /// The time for which the cluster must stay converged.
 const STABLE_FOR: Millis = Millis(5_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct Convergence {
     since: Option<Timestamp>,
+    /// The leader's view at the last fault, for a deliberate bug.
+    pub(super) stale: Option<View>,
 }
 
 impl World {
@@ -43,6 +44,9 @@ impl World {
         }
         self.check_values();
         if !self.cx.calm {
+            if self.cx.has(Bug::KeepProblems) {
+                self.convergence.stale = self.leading().and_then(|at| self.servers[at].published.clone());
+            }
             return;
         }
         match self.unmet_rule() {
@@ -55,14 +59,7 @@ impl World {
             }
             Some((rule, why)) => {
                 self.convergence.since = None;
-                let waited = now.since(self.plan.calm_at);
-                if self.cx.exempts(
-                    Exemption::LostVolumes,
-                    self.plan.may_lose_volumes && waited > WITHOUT_CONVERGENCE,
-                ) {
-                    self.cx.has_converged = true;
-                    self.history.check_linearizable(&mut self.cx);
-                } else if waited > CONVERGENCE_TIMEOUT {
+                if now.since(self.plan.calm_at) > CONVERGENCE_TIMEOUT {
                     self.cx.violate(rule, why);
                 }
             }
@@ -114,7 +111,10 @@ impl World {
         if self.users.are_waiting() {
             return Some("users wait for responses".to_owned());
         }
-        let services = view.state.services().find_map(|service| self.unsettled_service(view, service));
+        let services = view.state.services().find_map(|service| {
+            let why = self.unsettled_service(view, service)?;
+            (!self.cx.exempts(Exemption::LostVolumes, self.needs_lost_volume(view, service))).then_some(why)
+        });
         services
             .or_else(|| unplaced(&self.cx, view))
             .or_else(|| self.interrupted_volume())
@@ -164,8 +164,8 @@ impl World {
             let is_local = other.info.id == node.info.id;
             for record in other.ledger.records() {
                 let Some(replica) = view.state.replica(record.id()) else { continue };
-                let is_standby = record.assignment.template.main.health.primary.is_some()
-                    && self.primary.is_none_or(|(primary, _)| primary != replica.id);
+                let is_standby =
+                    record.assignment.template.main.health.primary.is_some() && !self.primary.is(replica.id);
                 let ready = record.address.filter(|_| record.ready_since.is_some() && !is_standby);
                 if !is_local && !self.converges(view, replica) {
                     unstable.extend(record.address);

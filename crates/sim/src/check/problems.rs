@@ -2,18 +2,20 @@
 //! condition of convergence.
 
 use manager::View;
-use model::{Problem, ProblemKind, RolloutPhase, Service, Subject};
+use model::{Problem, ProblemKind, RolloutPhase, Service, Severity, Subject, VolumeKey};
 use problems::Facts;
 
 use super::global::required_slots;
-use crate::{Exemption, behaviour::Behaviour, world::World};
+use crate::{Exemption, behaviour::Behaviour, bug::Bug, world::World};
 
 impl World {
     /// Returns the rule that the problems of a cluster at rest violate, with the reason.
     pub(super) fn wrong_problems(&self, leader: usize, view: &View) -> Option<(&'static str, String)> {
         let wall = self.servers[leader].wall.shows(self.cx.now);
         let now = view.clock.cluster_time(self.servers[leader].own_time(self.cx.now)?);
-        let found = problems::find(view, Facts { now, wall, ..Facts::default() }).problems;
+        let shown = self.convergence.stale.as_ref().unwrap_or(view);
+        let mut found = problems::find(shown, Facts { now, wall, ..Facts::default() }).problems;
+        found.retain(|problem| problem.severity != Severity::Critical || !self.cx.has(Bug::HideProblems));
         let mut unnamed = view
             .state
             .services()
@@ -23,6 +25,11 @@ impl World {
             let detail =
                 format!("{key}: {:?}, waiting on {:?}; found {found:?}", rollout.phase, view.waiting_on(key));
             return Some(("a lasting outage has a problem", detail));
+        }
+        let is_named =
+            |key: &&VolumeKey| found.iter().any(|it| it.subject == Subject::Volume((*key).clone()));
+        if let Some(key) = self.volumes_with_left_writes(&view.state).find(|key| !is_named(key)) {
+            return Some(("the writes that a recovery has left are a problem", key.to_string()));
         }
         let baseless = found.iter().find(|problem| !self.has_cause(view, problem))?;
         Some(("a healthy cluster has no problem", format!("{baseless:?}")))
@@ -50,8 +57,20 @@ impl World {
         match (problem.kind, &problem.subject) {
             (ProblemKind::StateOutdated, _) => self.backups.was_restored(),
             // These two last until a user deploys again, or confirms the zone.
-            (ProblemKind::ScriptLost, _) if self.volumes.has_replaced_data() => true,
-            (ProblemKind::DnsRecords, _) if self.backups.was_restored() || was_recovered => true,
+            (ProblemKind::ScriptLost, Subject::Service(key) | Subject::Job(key)) => {
+                let volume = view.state.service(key).and_then(|service| view.state.lost_script(service));
+                let is_replaced = volume.is_some_and(|volume| self.volumes.has_replaced_data(volume));
+                self.cx.exempts(Exemption::ScriptBeforeRestore, is_replaced)
+            }
+            (ProblemKind::DnsRecords, Subject::Cluster) if self.backups.was_restored() || was_recovered => {
+                let is_paused = view.state.routing().kept_zones().any(|zone| zone.settings.is_paused);
+                self.cx.exempts(Exemption::ZonePausedAfterRestore, is_paused)
+            }
+            (ProblemKind::VolumeData, Subject::Volume(key))
+                if self.volumes_with_left_writes(&view.state).any(|recovered| recovered == key) =>
+            {
+                true
+            }
             (ProblemKind::VolumeData, _) => {
                 self.backups.was_restored() || self.nodes.iter().any(|node| node.removed_from.is_some())
             }

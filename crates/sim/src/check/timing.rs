@@ -9,7 +9,7 @@ use agent_core::ContainerId;
 use model::{ExitCause, Millis, ReplicaId, RestartWhen, RevisionNumber, Service, Slot, Timestamp};
 use store::{Command, State, Step};
 
-use crate::world::World;
+use crate::{Exemption, world::World};
 
 /// The tolerance for times that are rounded to milliseconds and for the duration of a step.
 pub(super) const SLACK: Millis = Millis(100);
@@ -144,7 +144,7 @@ impl World {
                 || self.timing.completed.contains(&id)
                 || self.may_be_unreported(before, id, min_ready)
                 // The rollout of a halted service needs only replicas, and does not make its revision stable.
-                || service.halt().is_some()
+                || self.cx.exempts(Exemption::HaltedService, service.halt().is_some())
         };
         let at_target =
             before.replicas_of(&service.key).filter(|one| one.revision == target && one.run.is_none());

@@ -19,6 +19,20 @@ pub(crate) fn first_volume(service: &ServiceKey) -> VolumeKey {
     VolumeKey::of_slot(service, Slot::FIRST, &service.name)
 }
 
+/// Returns the destination for the backups of all plans.
+pub(super) fn destination() -> BackupDestination {
+    let (secret, text) = (|| SecretText(String::new()), String::new);
+    let storage = BackupStorage {
+        location: text(),
+        region: None,
+        access_key: text(),
+        secret_key: secret(),
+        ca: None,
+        session_token: None,
+    };
+    BackupDestination::new(storage, secret(), BEGINNING)
+}
+
 /// Appends to a plan.
 struct Sequence<'a> {
     plan: &'a mut Plan,
@@ -170,18 +184,8 @@ impl Sequence<'_> {
 
     /// Makes and prunes backups under a wrong clock and a new leader, and then loses the host of the database.
     fn lost_host(&mut self) {
-        let (secret, text) = (|| SecretText(String::new()), String::new);
-        let storage = BackupStorage {
-            location: text(),
-            region: None,
-            access_key: text(),
-            secret_key: secret(),
-            ca: None,
-            session_token: None,
-        };
-        let destination = BackupDestination::new(storage, secret(), BEGINNING);
         let request = |change| UserRequest::Plain(Request::Backup(change));
-        self.ask(request(BackupChange::Configure { destination: Some(destination) }));
+        self.ask(request(BackupChange::Configure { destination: Some(destination()) }));
         let (keep, before_deploy) =
             (Some(Retention { last: 1, ..Retention::default() }), self.random.one_in(2));
         self.draft.spec.backup =

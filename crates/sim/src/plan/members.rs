@@ -11,18 +11,26 @@ pub(crate) const DATABASE: u64 = 7;
 
 impl Plan {
     pub(super) fn add_members(&mut self, random: &mut Random) {
-        let is_cleared = self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear));
-        if !self.gentle || is_cleared || self.database.is_some() || self.max_replicas.is_some() {
-            return;
+        if self.gentle && self.may_have_database() {
+            self.declare_members(random);
         }
-        // New nodes have room, whatever the other services take.
+    }
+
+    /// Whether no other part of the plan has a database, or could delete or refuse a further service.
+    pub(super) fn may_have_database(&self) -> bool {
+        let is_cleared = self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear));
+        !is_cleared && self.database.is_none() && self.max_replicas.is_none()
+    }
+
+    /// Adds nodes that have room, whatever the other services take.
+    pub(super) fn add_large_nodes(&mut self, count: usize, random: &mut Random) {
+        let (memory, cpu) = (model::Bytes(8 << 30), model::MilliCpu(16_000));
+        self.nodes.extend((0..count).map(|_| NodePlan { memory, cpu, ..draw_node(random) }));
+    }
+
+    pub(super) fn declare_members(&mut self, random: &mut Random) {
         let (first, service) = (self.nodes.len(), key(DATABASE));
-        let memory = model::Bytes(8 << 30);
-        self.nodes.extend((0..3).map(|_| NodePlan {
-            memory,
-            cpu: model::MilliCpu(16_000),
-            ..draw_node(random)
-        }));
+        self.add_large_nodes(3, random);
         self.older_servers = 0;
         let mut draft = ServiceDraft::draw(DATABASE, &Behaviour::SOUND, random);
         let spec = &mut draft.spec;

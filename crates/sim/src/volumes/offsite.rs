@@ -1,5 +1,7 @@
 //! Off-site backups: the loop of the leader with the real planner, a destination, and the recovery of a lost host.
 
+use std::collections::BTreeSet;
+
 use data_planner::{Choice, Now, Planner, Task, Work};
 use manager::{Request, View};
 use model::{
@@ -27,6 +29,8 @@ pub(crate) struct Offsite {
     stored: Vec<StoredBackup>,
     /// Everything that was ever backed up, in the true order.
     saved: Vec<Saved>,
+    /// The backups that the state has ever named as the last one of a subject.
+    recorded: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -85,8 +89,12 @@ impl World {
                 for (volume, restore) in
                     restores.iter().filter_map(|(it, restore)| Some((it.volume()?, restore)))
                 {
-                    let Offsite { saved, stored, .. } = &self.volumes.offsite;
-                    let newest = saved.iter().rfind(|it| it.volume == *volume)?;
+                    let Offsite { saved, stored, recorded, .. } = &self.volumes.offsite;
+                    // A backup whose result was lost with its leader has not counted as made.
+                    let counts = |it: &Saved| {
+                        restore.cause != RestoreCause::Unattended || recorded.contains(&it.backup)
+                    };
+                    let newest = saved.iter().rfind(|it| it.volume == *volume && counts(it))?;
                     if newest.backup != restore.backup || stored.iter().all(|it| it.id != restore.backup) {
                         self.cx.violate(
                             "a lost host returns with its last backup",
@@ -160,6 +168,7 @@ impl World {
                 .extend(last.map(|saved| (volume.key.clone(), (saved.content, volume.current.id))));
         }
         let unsaved = lost.volumes().iter().filter(|volume| !volumes.offsite.has_backup(volume));
+        self.volumes.replaced.extend(lost.volumes().iter().map(|volume| volume.key.clone()));
         self.volumes.abandoned.extend(unsaved.map(|volume| volume.current.id));
         let Offsite { stored, mut saved, .. } = volumes.offsite;
         saved.iter_mut().for_each(|saved| saved.at = self.cx.now);
@@ -188,6 +197,11 @@ impl World {
 }
 
 impl Offsite {
+    pub(super) fn note_recorded(&mut self, state: &State) {
+        let last = state.backups().records().filter_map(|(_, record)| record.last.as_ref());
+        self.recorded.extend(last.map(|backup| backup.id.clone()));
+    }
+
     pub(super) fn has_backup(&self, volume: &model::Volume) -> bool {
         self.stored.iter().any(|it| {
             it.subjects.get(&BackupSubject::Volume(volume.key.clone())) == Some(&volume.created_at.0)

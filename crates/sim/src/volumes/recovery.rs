@@ -2,8 +2,9 @@
 
 use manager::{Request, View, VolumeError, VolumeRequest};
 use model::{Desired, Millis, Mode, NodeId, Phase, RolloutPhase, Service, ServiceKey, VolumeKey, WaitingOn};
-use store::GroupUser;
+use store::{GroupUser, State};
 
+use super::Volumes;
 use crate::{Exemption, behaviour::Behaviour, plan::UserRequest, world::World};
 
 /// The time in which a replica runs again after the failure of a transfer, if all nodes are connected. It includes the
@@ -16,8 +17,14 @@ impl World {
         self.volumes.interrupted.insert(volume.clone(), self.cx.now);
     }
 
-    pub(crate) fn forget_interruptions(&mut self) {
-        self.volumes.interrupted.clear();
+    /// Begins the time limits again for a restored state. A volume whose last data it does not know waits for a user.
+    pub(crate) fn restart_interruptions(&mut self, restored: &State) {
+        let Volumes { interrupted, written, .. } = &mut self.volumes;
+        interrupted.retain(|key, since| {
+            *since = self.cx.now;
+            let known = restored.volumes().get(key).map(|volume| volume.current.id);
+            !self.cx.exempts(Exemption::CopyUnknownAfterRestore, known != written.get(key).map(|(_, id)| *id))
+        });
     }
 
     /// Returns a volume that still waits for its replica after the failure of a transfer.

@@ -1,11 +1,11 @@
 //! The requests with which users replace or delete data on purpose, and the data that replicas must find afterwards.
 
 use manager::{View, VolumeRequest};
-use model::{CopyId, Volume, VolumeCopy, VolumeKey};
+use model::{BackupSubject, CopyId, RestoreCause, Volume, VolumeCopy, VolumeKey};
 use store::{ReportedCopies, State};
 
-use super::Directory;
-use crate::{bug::Bug, plan::VolumeAction, world::World};
+use super::{Directory, FENCED};
+use crate::{Exemption, bug::Bug, plan::VolumeAction, world::World};
 
 impl World {
     /// Returns a request about one of the existing volumes. `None` if there is none, or a needed node is away.
@@ -67,23 +67,33 @@ impl World {
 
     /// Follows the restores, removals and snapshots in a committed entry.
     pub(crate) fn follow_volumes(&mut self, before: &State, after: &State) {
-        let restores_group = after.volumes().iter().any(|volume| {
+        self.volumes.offsite.note_recorded(after);
+        let restored_member = after.volumes().iter().find(|volume| {
             volume.membership.is_some() && self.volumes.uploaded.contains_key(&volume.current.id)
         });
         for old in before.volumes().iter() {
             let Some(new) = after.volumes().get(&old.key) else {
                 // The recovery of a host gives up its volumes without a backup.
                 if after.node(old.current.node).is_none() && !self.volumes.offsite.has_backup(old) {
-                    self.volumes.asked_to_remove.insert(old.key.clone());
-                }
-                // The restore of a group gives a member on a drained node a new volume instead of an empty copy.
-                if restores_group && old.membership.is_some() {
-                    self.volumes.asked_to_remove.insert(old.key.clone());
+                    self.volumes.given_up.insert(old.key.clone());
+                } else if !self.volumes.asked_to_remove.contains(&old.key)
+                    && !self.users.asked_to_clear
+                    && !self.cx.exempts(
+                        Exemption::MemberDisplacedByRestore,
+                        restored_member.is_some_and(|restored| is_displaced(before, old, restored)),
+                    )
+                {
+                    self.cx.violate("only users remove volumes", old.key.to_string());
                 }
                 self.volume_is_removed(old);
                 continue;
             };
             if let Some(content) = self.volumes.uploaded.remove(&new.current.id) {
+                self.volumes.replaced.insert(new.key.clone());
+                let restore = before.backups().restore(&BackupSubject::Volume(old.key.clone()));
+                if restore.is_some_and(|restore| restore.cause == RestoreCause::Unattended) {
+                    self.fence(old);
+                }
                 // After an earlier restore of the group, a member can still write to the copy from before that one.
                 let written = self.volumes.written.insert(new.key.clone(), (content, new.current.id));
                 self.volumes
@@ -101,12 +111,28 @@ impl World {
         }
     }
 
-    fn volume_is_removed(&mut self, volume: &Volume) {
-        if !self.volumes.asked_to_remove.contains(&volume.key) && !self.users.asked_to_clear {
-            self.cx.violate("only users remove volumes", volume.key.to_string());
+    /// Checks that the writers of a volume have ended before the cluster itself changes to a backup.
+    fn fence(&mut self, Volume { key, current, .. }: &Volume) {
+        self.volumes.fenced.insert(current.id);
+        if self.volumes.is_used(current.id) {
+            self.cx.violate(FENCED, format!("copy {} of {key} is in use", current.id));
         }
+    }
+
+    fn volume_is_removed(&mut self, volume: &Volume) {
+        self.volumes.replaced.insert(volume.key.clone());
         self.volumes.written.remove(&volume.key);
         self.volumes.abandoned.insert(volume.current.id);
         self.volumes.released.extend(volume.copies().map(|copy| copy.id));
     }
+}
+
+/// Whether the restore of another member leaves no node for an empty copy of a volume. If it takes the volume's node, the
+/// node that it has left is the candidate.
+fn is_displaced(before: &State, volume: &Volume, restored: &Volume) -> bool {
+    let vacated = before.volumes().get(&restored.key).map(|earlier| earlier.current.node);
+    let candidate = [volume.current.node].into_iter().chain(vacated).find(|it| *it != restored.current.node);
+    let node = candidate.and_then(|node| before.node(node));
+    before.member_volumes(&restored.key).iter().any(|member| member.key == volume.key)
+        && node.is_none_or(|node| !node.scheduling.is_open() || node.down_since.is_some())
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use sim::{Bug, Detail, has_further_workloads, has_shared_volumes, has_stages, run, shrink};
+use sim::{Bug, Detail, has_further_workloads, has_host_losses, has_shared_volumes, has_stages, run, shrink};
 
 /// The number of seeds within which each bug must be detected.
 const SEEDS: u64 = 1_000;
@@ -28,6 +28,15 @@ const OF_REQUESTS: [(Bug, &str); 8] = [
     (Bug::DropLimits, "namespaces do not grow beyond their limits"),
     (Bug::EmptyRestore, "replicas start with all data"),
     (Bug::HideFolder, "pinned paths are mounted on the node with their files"),
+];
+
+/// The bugs that concern the lost hosts of databases and their primaries, with the rules that have to detect them.
+const OF_DATABASES: [(Bug, &str); 5] = [
+    (Bug::ForgetRecovery, "a database leaves a lost host without a person"),
+    (Bug::IgnoreFence, "a recovered volume has no writer on its lost host"),
+    (Bug::HideRole, "updates stop the primary last"),
+    (Bug::ListStandbys, "clients reach at most one primary"),
+    (Bug::ForgetPromotion, "clients leave a deposed primary"),
 ];
 
 /// Seeds that reveal the bugs which few seeds reveal. They are tried first, which saves minutes. If a change of the
@@ -59,6 +68,10 @@ fn concerns_stages(bug: Bug) -> bool {
     OF_STAGES.iter().any(|(of, _)| *of == bug)
 }
 
+fn concerns_databases(bug: Bug) -> bool {
+    OF_DATABASES.iter().any(|(of, _)| *of == bug)
+}
+
 /// Returns the rule that has to detect a bug, for the bugs that exist to test one checker.
 fn intended_rule(bug: Bug) -> Option<&'static str> {
     let rules = [
@@ -70,8 +83,18 @@ fn intended_rule(bug: Bug) -> Option<&'static str> {
         (Bug::SkipMigration, "no replica starts before its migration has succeeded"),
         (Bug::HideLabels, "exactly the eligible nodes have a global replica"),
         (Bug::IgnoreStopFirst, "a stop-first slot has one writer"),
+        (Bug::HideProblems, "a lasting outage has a problem"),
+        (Bug::KeepProblems, "a healthy cluster has no problem"),
+        (Bug::FalseAlarm, "repairs take no working replica"),
+        (Bug::RepeatRepairs, "repairs end"),
     ];
-    rules.into_iter().chain(OF_STAGES).chain(OF_REQUESTS).find(|(of, _)| *of == bug).map(|(_, rule)| rule)
+    rules
+        .into_iter()
+        .chain(OF_STAGES)
+        .chain(OF_REQUESTS)
+        .chain(OF_DATABASES)
+        .find(|(of, _)| *of == bug)
+        .map(|(_, rule)| rule)
 }
 
 #[test]
@@ -81,7 +104,12 @@ fn every_deliberate_bug_is_detected() {
 
 #[test]
 fn bugs_of_requests_runs_and_global_services_violate_the_intended_rules() {
-    let is_meant = |bug| intended_rule(bug).is_some() && !concerns_stages(bug) && bug != Bug::IgnoreStopFirst;
+    let is_meant = |bug| {
+        intended_rule(bug).is_some()
+            && !concerns_stages(bug)
+            && !concerns_databases(bug)
+            && bug != Bug::IgnoreStopFirst
+    };
     check_detected(Bug::ALL.into_iter().filter(|bug| is_meant(*bug)));
 }
 
@@ -95,6 +123,11 @@ fn bugs_of_stages_violate_the_intended_rules() {
     check_detected(OF_STAGES.into_iter().map(|(bug, _)| bug));
 }
 
+#[test]
+fn bugs_of_databases_violate_the_intended_rules() {
+    check_detected(OF_DATABASES.into_iter().map(|(bug, _)| bug));
+}
+
 fn check_detected(bugs: impl Iterator<Item = Bug>) {
     let mut missed = Vec::new();
     let mut told = String::new();
@@ -103,6 +136,7 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
         let mut seeds: Vec<u64> = (0..SEEDS).collect();
         seeds.sort_by_key(|seed| match concerns_stages(bug) {
             true => !has_stages(*seed),
+            false if concerns_databases(bug) => !has_host_losses(*seed),
             false if bug == Bug::IgnoreStopFirst => !has_shared_volumes(*seed),
             false => has_further_workloads(*seed) != intended_rule(bug).is_some(),
         });

@@ -12,6 +12,16 @@ use crate::{
 };
 
 impl World {
+    /// Whether a service, or one that it depends on, uses a volume whose node was removed.
+    pub(super) fn needs_lost_volume(&self, view: &View, service: &Service) -> bool {
+        let state = &view.state;
+        let needed = state.all_dependencies(service);
+        let lost = state.volumes().iter().filter(|volume| state.node(volume.current.node).is_none());
+        let mut users = lost.flat_map(|volume| state.mounting_services(&volume.key));
+        self.plan.may_lose_volumes
+            && users.any(|user| user.key == service.key || needed.contains_key(&user.key))
+    }
+
     pub(super) fn unsettled_service(&self, view: &View, service: &Service) -> Option<String> {
         let key = &service.key;
         if service.deleting_since.is_some() {
