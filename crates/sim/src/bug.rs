@@ -119,6 +119,8 @@ pub enum Bug {
     RestartScripts,
     /// The option `atomic` of a release does not reach the server.
     ForgetAtomic,
+    /// The copy for an archive is not recorded before its upload.
+    ForgetUpload,
     /// `recoverAfter` does not reach the server.
     ForgetRecovery,
     /// Nodes do not learn of `onPartition: stop`.
@@ -140,7 +142,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 67] = [
+    pub const ALL: [Bug; 68] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -199,6 +201,7 @@ impl Bug {
         Bug::HideFolder,
         Bug::RestartScripts,
         Bug::ForgetAtomic,
+        Bug::ForgetUpload,
         Bug::ForgetRecovery,
         Bug::IgnoreFence,
         Bug::HideProblems,

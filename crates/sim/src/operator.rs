@@ -1,4 +1,4 @@
-//! The requests that users make because of what they see: they remove lost hosts and leftover copies, promote
+//! The requests that users make because of what they see: they remove lost hosts, promote
 //! rollouts, suspend schedules and cancel backlogs of runs so that the cluster can come to rest.
 
 use manager::{Request, View};
@@ -36,11 +36,9 @@ impl World {
         let suspension = job.and_then(|job| self.suspension(job));
         // The cluster can then come to rest with replicas that are newer than its state.
         let hesitates = self.plan.seed.is_multiple_of(2) && self.cx.now < self.plan.calm_at + HESITATION;
-        let leftover = self.removal_of_leftover(view).filter(|_| self.cx.calm);
         let request = self
             .removal(view)
             .or_else(|| decision_after_restore(view).filter(|_| !hesitates))
-            .or(leftover.map(|removal| UserRequest::Plain(Request::Volume(removal))))
             .or(suspension)
             .or_else(|| self.cancellation(view));
         if let Some(request) = request.or_else(|| self.due_promotion(view)) {

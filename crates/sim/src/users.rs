@@ -182,7 +182,8 @@ impl World {
             }
             UserRequest::CancelTransfer(volume) => Request::Volume(VolumeRequest::Cancel { volume }),
             UserRequest::Adopt(volume) => Request::Volume(VolumeRequest::Adopt { volume, copy: None }),
-            UserRequest::Volume(action) => Request::Volume(self.volume_request(action)?),
+            UserRequest::Volume(action) => Request::Volume(self.volume_request(planned, action)?),
+            UserRequest::AfterUpload(request) => Request::Volume(request),
             UserRequest::DrainDatabase => {
                 of_node(self.node_of_database().unwrap_or(0), NodeAction::Drain { within: None }.request())
             }
@@ -277,6 +278,7 @@ impl World {
             }
             Ok(reply) => {
                 self.write_succeeded(id, &pending, &reply);
+                self.upload(pending.planned);
                 if let UserRequest::CancelTransfer(volume) = self.plan.requests[pending.planned].1.clone() {
                     self.transfer_is_interrupted(&volume);
                 }
@@ -348,6 +350,9 @@ impl World {
 
     /// Handles a missing response. The request may have taken effect, or may do so later. Half of the users retry.
     fn no_response(&mut self, pending: PendingWrite) {
+        if matches!(self.plan.requests[pending.planned].1, UserRequest::AfterUpload(_)) {
+            return;
+        }
         // A node that stays cordoned would keep the cluster from converging.
         let insists = matches!(self.plan.requests[pending.planned].1, UserRequest::Uncordon(_));
         if insists || self.cx.random.one_in(2) {

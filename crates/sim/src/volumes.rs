@@ -14,9 +14,10 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_core::ContainerId;
+use manager::VolumeRequest;
 use model::{
-    Assignment, CopyHistory, CopyId, EnvValue, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeKey,
-    VolumeUse,
+    Assignment, CopyHistory, CopyId, EnvValue, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeCopy,
+    VolumeKey, VolumeUse,
 };
 use store::State;
 
@@ -52,6 +53,8 @@ pub(crate) struct Volumes {
     interrupted: BTreeMap<VolumeKey, Timestamp>,
     /// The contents of the restored backups that have not become the current copy yet.
     uploaded: BTreeMap<CopyId, u64>,
+    /// The copy that each planned restore has announced last, with the request that follows its upload.
+    announced: BTreeMap<usize, (VolumeKey, VolumeCopy, VolumeRequest)>,
     /// Copies whose data a user has replaced or removed. A node that has not learnt of that may still write to them.
     abandoned: BTreeSet<CopyId>,
     /// The volumes whose data was replaced by a backup, or given up.

@@ -19,8 +19,11 @@ fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
     let state = cluster.state;
     let kept = state.volumes().iter().flat_map(|volume| &volume.kept);
     let kept = kept.filter(|kept| kept.until <= now && kept.newer_than.is_none());
-    let expiring =
-        state.volumes().expiring().filter(|kept| kept.until <= now || lacks_space(cluster, kept.copy.node));
+    let expiring = state.volumes().expiring().filter(|kept| match kept.is_upload {
+        // An upload can take longer than a day, and can itself fill the disk.
+        true => kept.until <= now && !may_be_partial(cluster, kept.copy),
+        false => kept.until <= now || lacks_space(cluster, kept.copy.node),
+    });
     // The copy on a node that is down can have the newest data of a restored volume.
     let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
     let is_filled = |copy: &VolumeCopy| {
@@ -31,6 +34,14 @@ fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
         .map(|kept| kept.copy)
         .filter(|copy| !is_down(copy.node) && !is_filled(copy))
         .collect()
+}
+
+/// Whether the node of a copy reports it as incomplete, or has not reported to this leader.
+fn may_be_partial(ReportedCopies { state, observed }: ReportedCopies<'_>, copy: VolumeCopy) -> bool {
+    match observed.inventory(copy.node) {
+        Some(inventory) => inventory.copies.values().flatten().any(|it| it.id == copy.id && it.is_partial),
+        None => state.node(copy.node).is_some(),
+    }
 }
 
 fn lacks_space(cluster: ReportedCopies<'_>, node: NodeId) -> bool {

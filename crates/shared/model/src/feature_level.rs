@@ -157,6 +157,8 @@ impl FeatureLevel {
     pub const SSH_ACCESS: FeatureLevel = FeatureLevel(23);
     /// [`crate::Release`], and the inputs of built images. Only servers need this level.
     pub const STORED_RELEASES: FeatureLevel = FeatureLevel(24);
+    /// [`crate::KeptCopy::is_upload`]. Only servers need this level.
+    pub const RECORDED_UPLOADS: FeatureLevel = FeatureLevel(24);
     /// `envFrom`, and secrets with the variables of a project.
     pub const VARIABLES: FeatureLevel = FeatureLevel(24);
     /// Agents check unready replicas eagerly, and report those that are only slow.

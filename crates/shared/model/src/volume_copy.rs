@@ -79,11 +79,13 @@ pub struct KeptCopy {
     pub membership: Option<GroupMembership>,
     /// The time of day of the backup by which the cluster itself has replaced this copy. Only users remove such a copy.
     pub newer_than: Option<Timestamp>,
+    /// Whether it receives an archive from a user. Only a restore that fails leaves it until its time.
+    pub is_upload: bool,
 }
 
 impl KeptCopy {
     pub fn new(copy: VolumeCopy, until: Timestamp) -> KeptCopy {
-        KeptCopy { copy, until, membership: None, newer_than: None }
+        KeptCopy { copy, until, membership: None, newer_than: None, is_upload: false }
     }
 }
 

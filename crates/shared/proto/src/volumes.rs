@@ -71,6 +71,7 @@ table::conversions! {
         until as until_unix_ms: newtype(Timestamp),
         membership: optional,
         newer_than as newer_than_unix_ms: optional_newtype(Timestamp),
+        is_upload: same,
     }
 
     model::GroupMembership as v1::GroupMembership {

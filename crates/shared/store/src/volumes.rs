@@ -33,6 +33,8 @@ pub enum VolumeChange {
     Finish(TransferKey),
     /// Ends a transfer without success. The service continues with its present copies.
     Fail { transfer: TransferKey, reason: String },
+    /// Records a copy that is about to receive an archive. It expires unless `Restore` follows.
+    Upload { copy: VolumeCopy },
     /// Uses a copy that a node has restored from a backup. The volume is created if it does not exist.
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Removes a volume that no service uses, with all its copies.
@@ -68,6 +70,7 @@ impl VolumeChange {
             | VolumeChange::Remove { .. }
             | VolumeChange::Discard { .. }
             | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
+            VolumeChange::Upload { .. } => FeatureLevel::RECORDED_UPLOADS,
             VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
             VolumeChange::Empty { .. } | VolumeChange::Lead { .. } => FeatureLevel::FAILOVER,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
@@ -139,7 +142,8 @@ impl Volumes {
 
     /// Returns when the copy of a deleted volume ceased to be the current one.
     pub fn unused_since(&self, copy: CopyId) -> Option<Timestamp> {
-        Some(Timestamp(self.expiry_of(copy)?.0.saturating_sub(Volume::KEPT_FOR.0)))
+        let kept = self.expiring.get(&copy).filter(|kept| !kept.is_upload)?;
+        Some(Timestamp(kept.until.0.saturating_sub(Volume::KEPT_FOR.0)))
     }
 
     pub fn is_unwanted(&self, copy: VolumeCopy) -> bool {
@@ -224,7 +228,7 @@ impl State {
         match restore.filter(|restore| restore.copy_on(copy.node) == copy.id) {
             Some(restore) if restore.is_active() => CopyRole::Restoring,
             Some(_) => CopyRole::Abandoned,
-            None if self.volumes.expiry_of(copy.id).is_some() => CopyRole::Deleted,
+            None if self.volumes.unused_since(copy.id).is_some() => CopyRole::Deleted,
             None => CopyRole::Unknown,
         }
     }

@@ -78,6 +78,9 @@ impl World {
         if let Some(why) = self.nodes.iter().find_map(|node| self.unenforced(view, node)) {
             return Some(("nodes enforce the declared access", why));
         }
+        if let Some(why) = self.lasting_leftover(view) {
+            return Some(("the copies of failed restores are removed", why));
+        }
         if let Some(wrong) = super::releases::unfinished(&view.state) {
             return Some(wrong);
         }

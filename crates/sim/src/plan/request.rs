@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::{NodeRequest, Request};
+use manager::{NodeRequest, Request, VolumeRequest};
 use model::{Millis, NamespaceDeclaration, ServiceKey, Slot, VolumeKey};
 
 use super::ServiceDraft;
@@ -39,6 +39,8 @@ pub(crate) enum UserRequest {
     /// Uses the copy of a volume that the cluster proposes.
     Adopt(VolumeKey),
     Volume(VolumeAction),
+    /// Uses or discards an uploaded copy. It is not repeated without a response.
+    AfterUpload(VolumeRequest),
     /// Drains the node that has the first volume of the database.
     DrainDatabase,
     Uncordon(usize),
@@ -145,6 +147,7 @@ impl UserRequest {
             UserRequest::Namespace(declared) => format!("{declared:?}"),
             UserRequest::Clear => "clear the namespace".to_owned(),
             UserRequest::Volume(action) => format!("a volume: {action:?}"),
+            UserRequest::AfterUpload(request) => format!("{request:?}"),
             UserRequest::Plain(request) => format!("{request:?}"),
             UserRequest::Read => "read".to_owned(),
             UserRequest::Members(what) => format!("members: {what:?}"),

@@ -2,14 +2,19 @@
 
 use manager::{View, VolumeRequest};
 use model::{BackupSubject, CopyId, RestoreCause, Volume, VolumeCopy, VolumeKey};
-use store::{ReportedCopies, State};
+use store::{ReportedCopies, State, VolumeChange};
 
 use super::{Directory, FENCED};
-use crate::{Exemption, bug::Bug, plan::VolumeAction, world::World};
+use crate::{
+    Exemption,
+    bug::Bug,
+    plan::{UserRequest, VolumeAction},
+    world::World,
+};
 
 impl World {
     /// Returns a request about one of the existing volumes. `None` if there is none, or a needed node is away.
-    pub(crate) fn volume_request(&mut self, action: VolumeAction) -> Option<VolumeRequest> {
+    pub(crate) fn volume_request(&mut self, planned: usize, action: VolumeAction) -> Option<VolumeRequest> {
         let mut all: Vec<_> = self.logs.state_at(self.agreement.newest())?.volumes().iter().collect();
         if matches!(action, VolumeAction::RemoveCopy) && all.iter().any(|volume| !volume.kept.is_empty()) {
             all.retain(|volume| !volume.kept.is_empty());
@@ -24,11 +29,16 @@ impl World {
         let volume = chosen.key.clone();
         Some(match action {
             VolumeAction::Snapshot => VolumeRequest::Snapshot { volume },
-            VolumeAction::Restore { node } => {
-                VolumeRequest::Restore { copy: self.upload(&volume, node)?, volume }
-            }
-            VolumeAction::AbortRestore { node } => {
-                VolumeRequest::Discard { copy: self.upload(&volume, node)? }
+            VolumeAction::Restore { node } | VolumeAction::AbortRestore { node } => {
+                self.nodes[node].agent.as_ref()?.session?;
+                let copy = VolumeCopy { id: CopyId(self.cx.random.seed()), node: self.nodes[node].info.id };
+                let next = match action {
+                    VolumeAction::Restore { .. } => VolumeRequest::Restore { volume: volume.clone(), copy },
+                    _ => VolumeRequest::Discard { copy },
+                };
+                self.volumes.announced.insert(planned, (volume, copy, next));
+                let id = if self.cx.has(Bug::ForgetUpload) { CopyId(!copy.id.0) } else { copy.id };
+                VolumeRequest::Upload { copy: VolumeCopy { id, ..copy } }
             }
             VolumeAction::RemoveCopy => {
                 // Without a kept copy this is the current one, which servers have to refuse.
@@ -43,26 +53,31 @@ impl World {
         })
     }
 
-    /// Writes a backup to a new copy. Its content differs from every write of a replica.
-    fn upload(&mut self, volume: &VolumeKey, node: usize) -> Option<VolumeCopy> {
-        self.nodes[node].agent.as_ref()?.session?;
-        let id = CopyId(self.cx.random.seed());
+    /// Writes a backup to the copy that a request has announced. Its content differs from every write of a replica.
+    ///
+    /// If the restore then fails, so does the request that discards the copy.
+    pub(crate) fn upload(&mut self, planned: usize) {
+        let Some((volume, copy, next)) = self.volumes.announced.remove(&planned) else { return };
+        let Some(node) = self.nodes.iter().position(|node| node.info.id == copy.node) else { return };
         self.volumes.last += 1;
-        self.volumes.uploaded.insert(id, self.volumes.last);
+        self.volumes.uploaded.insert(copy.id, self.volumes.last);
         let content = (!self.cx.has(Bug::EmptyRestore)).then_some(self.volumes.last);
-        self.volumes.copies.insert(id, Directory { content, ..Directory::empty(volume, node) });
-        Some(VolumeCopy { id, node: self.nodes[node].info.id })
+        self.volumes.copies.insert(copy.id, Directory { content, ..Directory::empty(&volume, node) });
+        self.user_asks_now(UserRequest::AfterUpload(next));
     }
 
-    /// Returns the removal of a copy that a failed restore has left, if it keeps its volume from being created.
-    pub(crate) fn removal_of_leftover(&self, view: &View) -> Option<VolumeRequest> {
-        let copies = ReportedCopies { state: &view.state, observed: &view.observed };
-        let mut uploads =
-            self.volumes.uploaded.keys().filter_map(|id| Some((*id, self.volumes.copies.get(id)?)));
-        let (copy, directory) = uploads.find(|(id, directory)| {
-            copies.replacements(&directory.volume).iter().any(|blocking| blocking.id == *id)
-        })?;
-        Some(VolumeRequest::RemoveCopy { volume: directory.volume.clone(), copy })
+    /// Returns a copy that a failed restore has left, and that the leader would not remove in time.
+    pub(crate) fn lasting_leftover(&self, view: &View) -> Option<String> {
+        let View { state, observed, .. } = view;
+        let later = state.latest() + Volume::KEPT_FOR + Volume::KEPT_FOR;
+        let removals = data_planner::removals(ReportedCopies { state, observed }, later);
+        self.volumes.uploaded.keys().find_map(|id| {
+            let directory = self.volumes.copies.get(id)?;
+            let copy = VolumeCopy { id: *id, node: state.node(self.nodes[directory.node].info.id)?.info.id };
+            let discards =
+                |change: &VolumeChange| matches!(change, VolumeChange::Discard { copies } if copies.contains(&copy));
+            (!removals.iter().any(discards)).then(|| format!("copy {id} of {}", directory.volume))
+        })
     }
 
     /// Follows the restores, removals and snapshots in a committed entry.

@@ -19,7 +19,7 @@ const OF_STAGES: [(Bug, &str); 6] = [
 ];
 
 /// The bugs that concern the admission and the effects of requests, with the rules that have to detect them.
-const OF_REQUESTS: [(Bug, &str); 8] = [
+const OF_REQUESTS: [(Bug, &str); 9] = [
     (Bug::ForgetAtomic, "atomic releases leave one commit"),
     (Bug::StoreInvalidSpec, "stored specs are valid manifests"),
     (Bug::IgnoreMaintenance, "acknowledged requests have their effect"),
@@ -27,6 +27,7 @@ const OF_REQUESTS: [(Bug, &str); 8] = [
     (Bug::ForgetCaller, "the role ci stays within its grants"),
     (Bug::DropLimits, "namespaces do not grow beyond their limits"),
     (Bug::EmptyRestore, "replicas start with all data"),
+    (Bug::ForgetUpload, "the copies of failed restores are removed"),
     (Bug::HideFolder, "pinned paths are mounted on the node with their files"),
 ];
 

@@ -147,6 +147,8 @@ pub enum VolumeRequest {
     Move { volume: VolumeKey, to: Option<NodeId> },
     /// Makes a copy of the volume for a backup.
     Snapshot { volume: VolumeKey },
+    /// Announces a new copy for an archive. The leader removes it unless `Restore` follows.
+    Upload { copy: VolumeCopy },
     /// Uses a copy that a node has restored from a backup.
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Ends the transfer of a volume. The service continues with the present copy.

@@ -108,8 +108,8 @@ impl<C: Codec> Manager<C> {
             | VolumeRequest::RemoveCopy { volume, .. }
             | VolumeRequest::Retire { volume }
             | VolumeRequest::Remove { volume } => check.volume(volume),
-            // Only servers send it, for the copies that they have made for the caller.
-            VolumeRequest::Discard { .. } => Ok(()),
+            // Only servers send these, for the copies that they make for the caller.
+            VolumeRequest::Upload { .. } | VolumeRequest::Discard { .. } => Ok(()),
         }
     }
 

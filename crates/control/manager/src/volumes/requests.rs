@@ -64,6 +64,7 @@ impl<C: Codec> Manager<C> {
             VolumeRequest::RemoveCopy { volume, copy } => {
                 VolumeChange::Discard { copies: vec![self.removable_copy(volume, copy)?] }
             }
+            VolumeRequest::Upload { copy } => VolumeChange::Upload { copy },
             VolumeRequest::Discard { copy } => VolumeChange::Discard { copies: vec![copy] },
         })
     }

@@ -121,6 +121,7 @@ table::oneofs! {
         Remove { volume: message } => Remove in "remove",
         Empty { volume: required, node: newtype(NodeId) } => Empty(volume_change::Empty) in "empty",
         Lead { volume: message } => Lead in "lead",
+        Upload { copy: with(|copy| copy.into(), |wire| wire.into()) } => Upload,
         Retire { volume: message } => Retire in "retire",
         Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(volume_change::Copies),
         Forget { copies as ids: each(newtype(CopyId)) } => Forget(volume_change::CopyIds),

@@ -3621,6 +3621,9 @@ pub mod volume {
         /// The time of the backup by which the cluster itself has replaced this copy, which stays until a user removes it.
         #[prost(uint64, optional, tag = "4")]
         pub newer_than_unix_ms: ::core::option::Option<u64>,
+        /// Whether it receives an archive from a user. Since feature level 24.
+        #[prost(bool, tag = "5")]
+        pub is_upload: bool,
     }
 }
 /// The values of `WHARF_GROUP` and `WHARF_START` for one copy of a volume.
@@ -3748,7 +3751,7 @@ pub struct VolumeChange {
     pub at_unix_ms: u64,
     #[prost(
         oneof = "volume_change::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15"
     )]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
@@ -3845,6 +3848,9 @@ pub mod volume_change {
         /// Notes that the group of this volume is founded, and that its member has all the data.
         #[prost(message, tag = "14")]
         Lead(super::VolumeKey),
+        /// Records a copy that is about to receive an archive. Since feature level 24.
+        #[prost(message, tag = "15")]
+        Upload(super::VolumeCopy),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.

@@ -22,6 +22,11 @@ impl State {
             VolumeChange::Switch(key) => self.set_phase(&key, TransferPhase::Switching { since: at }),
             VolumeChange::Finish(key) => self.finish_transfer(&key, at),
             VolumeChange::Fail { transfer, reason } => self.fail_transfer(&transfer, reason, at),
+            VolumeChange::Upload { copy } => {
+                let upload = KeptCopy { is_upload: true, ..KeptCopy::new(copy, at + Volume::KEPT_FOR) };
+                self.volumes.expiring.insert(copy.id, upload);
+                Changes::default()
+            }
             VolumeChange::Restore { volume, copy } if self.group_of(&volume).is_some() => {
                 self.restart_group(&[(volume, copy)].into(), None, at)
             }

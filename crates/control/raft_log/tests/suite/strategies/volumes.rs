@@ -70,6 +70,7 @@ pub(crate) fn volume() -> impl Strategy<Value = Volume> {
         until,
         membership: membership(copy.id),
         newer_than: (until.0 % 2 == 0).then_some(until),
+        is_upload: until.0 % 3 == 0,
     });
     let size = proptest::option::of(any::<u64>().prop_map(model::Bytes));
     (volume_key(), copy(), generation(), vec(kept, 0..3), size, time(), any::<Option<String>>()).prop_map(
@@ -134,6 +135,7 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
         volume_key().prop_map(|volume| VolumeChange::Retire { volume }),
         volume_key().prop_map(|volume| VolumeChange::Lead { volume }),
         (volume_key(), node_id()).prop_map(|(volume, node)| VolumeChange::Empty { volume, node }),
+        copy().prop_map(|copy| VolumeChange::Upload { copy }),
         vec(copy(), 0..3).prop_map(|copies| VolumeChange::Discard { copies }),
         ids().prop_map(|copies| VolumeChange::Forget { copies }),
     ];
