@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddrV4},
+    ops::Range,
     sync::Arc,
 };
 
@@ -32,8 +33,8 @@ pub(crate) struct Host {
     pub(crate) policies: Arc<Policies>,
     /// The latest lease that any agent received since the host started.
     pub(crate) leased_until: Timestamp,
-    /// The end of the last period without a lease.
-    pub(crate) lapsed_until: Timestamp,
+    /// The periods without a lease.
+    pub(crate) lapses: Vec<Range<Timestamp>>,
     /// Endpoints that do not serve, with the time since when.
     pub(crate) not_serving: BTreeMap<SocketAddrV4, Timestamp>,
     ever_started: BTreeSet<ContainerId>,
@@ -86,7 +87,7 @@ impl Host {
             directory: Arc::default(),
             policies: Arc::default(),
             leased_until: Timestamp(0),
-            lapsed_until: Timestamp(0),
+            lapses: Vec::new(),
             not_serving: BTreeMap::new(),
             ever_started: BTreeSet::new(),
             number: index as u8 + 1,

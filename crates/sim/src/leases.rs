@@ -3,13 +3,15 @@
 //! Checked invariant: of the replicas in a slot with `onPartition: stop`, at most one has running processes at any
 //! time, on any node.
 
+use std::collections::BTreeSet;
+
 use agent_core::{ContainerId, ContainerStatus, Event as AgentEvent};
 use manager::SessionId;
 use model::{Assignment, ExitCause, HeartbeatReply, Millis, OnPartition, Settings, Timestamp};
 
 use crate::{
     bug::Bug,
-    host::Process,
+    host::{Host, Process},
     world::{AgentMessage, SimEvent, World},
 };
 
@@ -35,14 +37,11 @@ impl Heartbeats {
     }
 }
 
-impl Process {
-    fn needs_lease(&self) -> bool {
-        needs_lease(self.template.on_partition)
+impl Host {
+    /// Returns the time at which the keeper of a process kills it. `None` if it needs no lease.
+    fn kills_at(&self, process: &Process) -> Option<Timestamp> {
+        Some(self.leased_until + process.template.lease_extension()? + Settings::LEASE_GRACE)
     }
-}
-
-fn needs_lease(on_partition: OnPartition) -> bool {
-    on_partition == OnPartition::Stop
 }
 
 impl World {
@@ -76,7 +75,7 @@ impl World {
         let until = *sent_at + lease;
         let host = &mut self.nodes[node].host;
         if host.leased_until <= now {
-            host.lapsed_until = now;
+            host.lapses.push(host.leased_until..now);
         }
         host.leased_until = host.leased_until.max(until);
         self.plan_end_of_lease(node);
@@ -85,18 +84,19 @@ impl World {
     }
 
     fn plan_end_of_lease(&mut self, node: usize) {
-        let kill_at = self.nodes[node].host.leased_until + Settings::LEASE_GRACE;
-        self.cx.at(kill_at, SimEvent::LeaseIsOver { node });
+        let host = &self.nodes[node].host;
+        let mut times = BTreeSet::from_iter(host.running().filter_map(|(_, process)| host.kills_at(process)));
+        times.insert(host.leased_until + Settings::LEASE_GRACE);
+        times.into_iter().for_each(|at| self.cx.at(at, SimEvent::LeaseIsOver { node }));
     }
 
     /// Stops containers whose lease has expired, like the keepers do with or without an agent.
     pub(crate) fn lease_is_over(&mut self, node: usize) {
         let host = &self.nodes[node].host;
-        let is_renewed = self.cx.now < host.leased_until + Settings::LEASE_GRACE;
-        if is_renewed || self.cx.has(Bug::IdleKeepers) {
+        if self.cx.has(Bug::IdleKeepers) {
             return;
         }
-        let over = host.running().filter(|(_, process)| process.needs_lease());
+        let over = host.running().filter(|(id, _)| self.is_killed_for_lease(node, id));
         let over: Vec<ContainerId> = over.map(|(id, _)| id.clone()).collect();
         for id in over {
             self.cx
@@ -108,13 +108,15 @@ impl World {
 
     /// Checks that a started container is the only one in its slot. Its keeper also watches the lease.
     pub(crate) fn check_start(&mut self, node: usize, id: &ContainerId, assignment: &Assignment) {
-        if !needs_lease(assignment.template.on_partition) {
+        if assignment.template.lease_extension().is_some() {
+            self.plan_end_of_lease(node);
+        }
+        if assignment.template.on_partition != OnPartition::Stop {
             return;
         }
-        self.plan_end_of_lease(node);
         let is_other = |other: &Process| {
             // Each run has slots of its own.
-            other.needs_lease()
+            other.template.on_partition == OnPartition::Stop
                 && other.slot == (assignment.service.clone(), assignment.slot)
                 && other.template.main.env.get("WHARF_RUN") == assignment.template.main.env.get("WHARF_RUN")
         };
@@ -134,19 +136,20 @@ impl World {
     /// Whether the keeper stops the container now because of its lease.
     pub(crate) fn is_killed_for_lease(&self, node: usize, id: &ContainerId) -> bool {
         let host = &self.nodes[node].host;
-        let needs = host.processes.get(id).is_some_and(Process::needs_lease);
-        needs && host.leased_until + Settings::LEASE_GRACE <= self.cx.now
+        host.processes.get(id).and_then(|process| host.kills_at(process)).is_some_and(|at| at <= self.cx.now)
     }
 
     /// Whether the container may be stopped because the node has no lease, or was without one since the container
     /// started. A stop that has begun is always completed.
     pub(crate) fn was_without_lease(&self, node: usize, id: &ContainerId) -> bool {
         let host = &self.nodes[node].host;
-        let Some(process) = host.processes.get(id).filter(|process| process.needs_lease()) else {
-            return false;
+        let Some(process) = host.processes.get(id) else { return false };
+        let Some(extension) = process.template.lease_extension() else { return false };
+        let lapsed = |since: Timestamp| {
+            let mut lapses = host.lapses.iter().cloned().chain([host.leased_until..self.cx.now]);
+            lapses
+                .any(|lapse| lapse.start + extension <= lapse.end && since <= lapse.end + MAX_START_DURATION)
         };
-        let lapsed =
-            |since| host.leased_until <= self.cx.now || since <= host.lapsed_until + MAX_START_DURATION;
         matches!(process.state, ContainerStatus::Running { since, .. } if lapsed(since))
     }
 }

@@ -15,6 +15,8 @@ use crate::{
 /// The time after the last fault within which a database runs again. It includes the late start of an agent, and the longest
 /// pause between two attempts of a restore.
 const RETURN_WITHIN: Millis = Millis(180_000);
+/// The uncertainty of a backup's age at the last contact with its node: a heartbeat, and the time to record a loss.
+const AGE_MARGIN: Millis = Millis(5_000);
 
 impl World {
     pub(crate) fn begin_absence(&mut self, of: Holder, absence: Absence) {
@@ -61,15 +63,16 @@ impl World {
         })
     }
 
-    /// Whether each volume of the database on a host has other members, or a backup that users can see.
+    /// Whether each volume of the database on a host has other members, or a backup that is recent enough.
     fn can_leave(&self, node: usize) -> bool {
         let Some(state) = self.logs.state_at(self.agreement.newest()) else { return false };
         let is_of_database = |volume: &&Volume| {
             state.mounting_services(&volume.key).any(|it| Some(&it.key) == self.plan.database.as_ref())
         };
         self.volumes_on(state, node).filter(is_of_database).all(|volume| {
-            volume.membership.is_some()
-                || state.backups().of_volume(&volume.key).is_some_and(|record| record.last.is_some())
+            let limit = state.failover_of(&volume.key).map(|failover| failover.max_backup_age);
+            let is_recent = |at| limit.is_none_or(|limit| self.cx.now.since(at) + AGE_MARGIN <= limit);
+            volume.membership.is_some() || self.backed_up_at(state, &volume.key).is_some_and(is_recent)
         })
     }
 
@@ -93,13 +96,25 @@ impl World {
         }
     }
 
-    /// Checks that a leader gives up writes only after the time that the users of the volume have stated.
+    /// Checks that a leader gives up writes only after the time that the users of the volume have stated, and no more
+    /// than they have allowed.
     pub(super) fn check_recovery_time(&mut self, decider: usize, before: &State, command: &Command) {
         let Command::Backups { change: BackupChange::Restore { restores, .. }, .. } = command else { return };
         let unattended = restores.iter().filter(|(_, restore)| restore.cause == RestoreCause::Unattended);
         for volume in unattended.filter_map(|(subject, _)| before.volumes().get(subject.volume()?)) {
             let stated = before.mounting_services(&volume.key).filter_map(|it| it.spec.recover_after()).max();
             let heard_at = self.servers[decider].heard_at(volume.current.node);
+            let failover = before.failover_of(&volume.key);
+            let stated = failover.map(|failover| failover.after).or(stated);
+            let age = self.backed_up_at(before, &volume.key).map(|at| heard_at.since(at));
+            if failover
+                .is_some_and(|failover| age.is_none_or(|age| age > failover.max_backup_age + AGE_MARGIN))
+            {
+                self.cx.violate(
+                    "a failover takes no older backup than stated",
+                    format!("{}: {age:?}", volume.key),
+                );
+            }
             let is_removed = before.node(volume.current.node).is_none();
             if stated.is_none_or(|after| !is_removed && self.cx.now + SLACK < heard_at + after) {
                 let detail = format!("{} after {} of {stated:?}", volume.key, self.cx.now.since(heard_at));

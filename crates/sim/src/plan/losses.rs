@@ -1,8 +1,9 @@
 //! The parts of a plan in which the hosts of a database reboot, are cut off, or die. The database has members, or it is an
-//! ordinary service that returns to its last backup. These parts follow the rest of the plan.
+//! ordinary service that returns to its last backup, by `recoverAfter` or `failover`. These parts
+//! follow the rest of the plan.
 
 use manager::Request;
-use model::{BackupSubject, Millis, Mount, OnFailure, OnPartition, Retention, ServiceSpec};
+use model::{BackupSubject, Failover, Millis, Mount, OnFailure, OnPartition, Retention, ServiceSpec};
 use store::BackupChange;
 
 use super::{DATABASE, Fault, Plan, ServiceDraft, UserRequest, data::destination, draw::drafts_of, key};
@@ -93,10 +94,16 @@ impl Plan {
             }
             spec.template.main.mounts.push(uploads);
         }
-        ask_for_recovery(spec, random);
+        if self.servers >= 3 && !random.one_in(3) {
+            let after = Millis::from_secs(random.pick(&[15, 20, 30]));
+            spec.template.failover = Some(Failover { after, max_backup_age: Millis(30_000) });
+        } else {
+            ask_for_recovery(spec, random);
+        }
         draft.resolve_contradictions();
         let configure = BackupChange::Configure { destination: Some(destination()) };
         self.requests.push((self.calm_at, UserRequest::Plain(Request::Backup(configure))));
+        self.calm_at = self.calm_at + Millis(2_000);
         self.requests.push((self.calm_at, UserRequest::Apply(vec![(service.clone(), draft)])));
         self.database = Some(service);
         // Some hosts are lost before the first backup.

@@ -141,6 +141,12 @@ impl World {
         }
     }
 
+    /// Returns the true time of the backup that the state names as the last one of a volume.
+    pub(crate) fn backed_up_at(&self, state: &State, volume: &VolumeKey) -> Option<Timestamp> {
+        let last = state.backups().of_volume(volume)?.last.as_ref()?;
+        Some(self.volumes.offsite.saved.iter().rfind(|saved| saved.backup == last.id)?.at)
+    }
+
     /// Returns the request of `wharf backup recover-host`.
     pub(crate) fn host_recovery(&self, view: &View, node: NodeId) -> UserRequest {
         let choice = Choice { all: &self.volumes.offsite.stored, id: "", not_after: None };

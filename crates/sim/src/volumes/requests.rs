@@ -1,7 +1,7 @@
 //! The requests with which users replace or delete data on purpose, and the data that replicas must find afterwards.
 
 use manager::{View, VolumeRequest};
-use model::{BackupSubject, CopyId, RestoreCause, Volume, VolumeCopy, VolumeKey};
+use model::{BackupSubject, CopyId, RestoreCause, Volume, VolumeCopy};
 use store::{ReportedCopies, State, VolumeChange};
 
 use super::{Directory, FENCED};
