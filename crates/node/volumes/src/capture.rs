@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! pass --> pass --> ... --> freeze --> last pass --> thaw
+//!   '--> unchanged
 //! ```
 //!
 //! Each pass takes the changes since the one before, and [`Passes`] decides when the last one comes. Archives and
@@ -26,6 +27,10 @@ pub trait Destination {
 
     /// Takes the changes since the previous pass. Returns the time that this work would take during a freeze.
     fn pass(&mut self, writers: Writers) -> Result<Duration, Self::Error>;
+    /// Whether the last pass has found all volumes as they were at an earlier capture, which makes a freeze unnecessary.
+    fn is_unchanged(&self) -> bool {
+        false
+    }
     /// Stops the writers of all volumes.
     fn freeze(&mut self) -> Result<(), Self::Error>;
     /// Lets the writers continue. Fails if the freeze did not hold until now.
@@ -38,7 +43,9 @@ pub fn capture<D: Destination>(destination: &mut D) -> Result<(), D::Error> {
     loop {
         let begun = Instant::now();
         let interruption = destination.pass(Writers::Running)?;
-        if passes.next(begun.elapsed(), interruption, MAX_FREEZE)? == Writers::Stopped {
+        if destination.is_unchanged() {
+            return Ok(());
+        } else if passes.next(begun.elapsed(), interruption, MAX_FREEZE)? == Writers::Stopped {
             break;
         }
     }

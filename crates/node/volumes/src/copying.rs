@@ -20,7 +20,8 @@
 //!   not settled, and the next pass reads the file again, whatever its version is.
 //!
 //! `local` subtracts a margin from T for the granularity of the clocks, and for calls of write(2) in progress. All
-//! times are of the file system of the source.
+//! times are of the file system of the source. The same holds if only the files that are about to be read are flushed,
+//! after the listing, as in `LocalVolume::relist`.
 //!
 //! The final pass needs no syncfs(2), because nothing writes after it. The files that it reads do not count as settled,
 //! in case the service continues on the source.

@@ -1,5 +1,6 @@
 //! A local directory as a source of copies.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -15,7 +16,7 @@ use crate::attributes;
 use crate::checks::check_path;
 use crate::error::{At, Error};
 use crate::source::{Content, Piece, Source, Wanted, Writers};
-use crate::tree::{self, Handle, Tree};
+use crate::tree::{self, Handle, Peek, Tree};
 
 /// The difference by which a ctime must be older than a flush to count as settled.
 ///
@@ -24,6 +25,9 @@ use crate::tree::{self, Handle, Tree};
 const MARGIN_SECONDS: i64 = 2;
 /// The time without changes after which a file is settled.
 pub const SETTLING_TIME: Duration = Duration::from_millis(MARGIN_SECONDS as u64 * 1000 + 1100);
+/// Up to this many files are flushed one by one. A flush of the whole file system also writes the pages of busy databases
+/// and of temporary files, and the commits of all programs on the disk wait for that.
+const MAX_SINGLE_FLUSHES: usize = 100;
 /// The size after which a message is sent. A message exceeds it by at most one entry or block.
 const MESSAGE_BYTES: usize = 512 << 10;
 /// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
@@ -105,17 +109,108 @@ impl LocalVolume {
         &self.tree
     }
 
-    /// Flushes the file system, and returns the time before which a ctime is settled. The header of `copying` explains
-    /// the reason.
-    fn settle(&self) -> Result<Time, Error> {
-        let now = rustix::time::clock_gettime(ClockId::RealtimeCoarse);
-        let root = self.tree.root();
-        rustix::fs::syncfs(root).at("flush the file system of", &self.tree.shown(b""))?;
-        let system = rustix::fs::fstatfs(root).at("look at the file system of", &self.tree.shown(b""))?;
-        if !tracks_mapped_writes(system.f_type) {
-            return Ok(NEVER);
+    /// Brings a listing up to date, in no particular order. `progress` is called now and then.
+    ///
+    /// It is cheaper than [`Source::list`]: a settled entry that has kept its version takes one system call, and only the
+    /// newly settled files are flushed. After [`Error::StillChanging`], the listing has all other entries.
+    pub fn relist(
+        &self,
+        listing: &mut Vec<Entry>,
+        writers: Writers,
+        progress: impl Fn(),
+    ) -> Result<(), Error> {
+        let is_reliable =
+            |entry: &Entry| entry.is_settled && !entry.is_directory() && entry.path != RECORD.as_bytes();
+        let mut known: HashMap<Vec<u8>, Entry> =
+            listing.drain(..).filter(is_reliable).map(|entry| (entry.path.clone(), entry)).collect();
+        let keeps = |path: &[u8], peek: Peek<'_>| {
+            let same = known.remove(path).filter(|entry| peek() == Some(entry.version));
+            same.map(|entry| listing.push(Entry { is_settled: writers == Writers::Running, ..entry }))
+                .is_some()
+        };
+        let mut others = Vec::new();
+        let listed = self.list_except(writers, self.settled_before(writers)?, keeps, &mut |entries| {
+            others.extend(entries);
+            progress();
+            Ok(())
+        });
+        let result = listed.and_then(|()| self.flush_settled(&mut others));
+        listing.append(&mut others);
+        result
+    }
+
+    fn list_except(
+        &self,
+        writers: Writers,
+        settled: Time,
+        skips: impl FnMut(&[u8], Peek<'_>) -> bool,
+        receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut batch = Vec::new();
+        let (mut bytes, mut sent_at) = (0, Instant::now());
+        let record = self.record()?;
+        let vanished = self.tree.walk_except(&self.top, skips, |path, handle| {
+            // Earlier versions of wharf leave a record that has arrived among the files.
+            if record.is_some() && path == RECORD.as_bytes() {
+                return Ok(());
+            }
+            let Some(entry) = self.describe(path, handle, settled)? else { return Ok(()) };
+            bytes += size_of_message(&entry);
+            batch.push(entry);
+            if bytes < MESSAGE_BYTES && sent_at.elapsed() < MESSAGE_INTERVAL {
+                return Ok(());
+            }
+            (bytes, sent_at) = (0, Instant::now());
+            receive(std::mem::take(&mut batch))
+        })?;
+        if let Some(record) = &record {
+            batch.extend(self.describe(RECORD.as_bytes(), record, settled)?);
         }
-        Ok(Time { seconds: now.tv_sec - MARGIN_SECONDS, nanoseconds: 0 })
+        receive(batch)?;
+        match vanished {
+            Some(path) if writers == Writers::Stopped => {
+                Err(Error::StillChanging { path: self.tree.shown(&path) })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the time before which a ctime is settled, provided that its file is flushed from now on, before it is read.
+    /// The header of `copying` explains the reason.
+    fn settled_before(&self, writers: Writers) -> Result<Time, Error> {
+        let now = rustix::time::clock_gettime(ClockId::RealtimeCoarse);
+        let system = rustix::fs::fstatfs(self.tree.root());
+        let system = system.at("look at the file system of", &self.tree.shown(b""))?;
+        Ok(match writers {
+            Writers::Running if tracks_mapped_writes(system.f_type) => {
+                Time { seconds: now.tv_sec - MARGIN_SECONDS, nanoseconds: 0 }
+            }
+            // Without writers nothing needs a flush, which would extend the interruption. If the service continues here
+            // after all, what this pass read counts as changed.
+            Writers::Running | Writers::Stopped => NEVER,
+        })
+    }
+
+    fn flush_all(&self) -> Result<(), Error> {
+        rustix::fs::syncfs(self.tree.root()).at("flush the file system of", &self.tree.shown(b""))
+    }
+
+    /// Flushes the settled files among these entries. Those that are out of reach no longer count as settled.
+    fn flush_settled(&self, entries: &mut [Entry]) -> Result<(), Error> {
+        let has_pages =
+            |entry: &&mut Entry| entry.is_settled && entry.kind == Kind::File && entry.version.size > 0;
+        let files = Vec::from_iter(entries.iter_mut().filter(has_pages));
+        if files.len() > MAX_SINGLE_FLUSHES {
+            return self.flush_all();
+        }
+        for entry in files {
+            let is_listed = |file: &File| tree::version_of(file).is_ok_and(|now| now == entry.version);
+            match self.file(&entry.path)?.filter(is_listed) {
+                Some(file) => rustix::fs::fdatasync(file).at("flush", &self.tree.shown(&entry.path))?,
+                None => entry.is_settled = false,
+            }
+        }
+        Ok(())
     }
 
     /// Describes an entry; `None` for a socket.
@@ -195,39 +290,11 @@ impl Source for LocalVolume {
         writers: Writers,
         receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let settled = match writers {
-            Writers::Running => self.settle()?,
-            // Nothing writes, so nothing needs a flush, which would extend the interruption. If the service continues
-            // here after all, what this pass read counts as changed.
-            Writers::Stopped => NEVER,
-        };
-        let mut batch = Vec::new();
-        let (mut bytes, mut sent_at) = (0, Instant::now());
-        let record = self.record()?;
-        let vanished = self.tree.walk_from(&self.top, |path, handle| {
-            // Earlier versions of wharf leave a record that has arrived among the files.
-            if record.is_some() && path == RECORD.as_bytes() {
-                return Ok(());
-            }
-            let Some(entry) = self.describe(path, handle, settled)? else { return Ok(()) };
-            bytes += size_of_message(&entry);
-            batch.push(entry);
-            if bytes < MESSAGE_BYTES && sent_at.elapsed() < MESSAGE_INTERVAL {
-                return Ok(());
-            }
-            (bytes, sent_at) = (0, Instant::now());
-            receive(std::mem::take(&mut batch))
-        })?;
-        if let Some(record) = &record {
-            batch.extend(self.describe(RECORD.as_bytes(), record, settled)?);
+        let settled = self.settled_before(writers)?;
+        if writers == Writers::Running {
+            self.flush_all()?;
         }
-        receive(batch)?;
-        match vanished {
-            Some(path) if writers == Writers::Stopped => {
-                Err(Error::StillChanging { path: self.tree.shown(&path) })
-            }
-            _ => Ok(()),
-        }
+        self.list_except(writers, settled, |_, _| false, receive)
     }
 
     fn read(

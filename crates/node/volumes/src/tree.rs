@@ -29,6 +29,9 @@ pub(crate) struct Handle {
     pub(crate) stat: Statx,
 }
 
+/// Returns the version of an entry without opening it; `None` if that fails.
+pub(crate) type Peek<'a> = &'a dyn Fn() -> Option<Version>;
+
 impl Tree {
     /// Opens a directory. Its own path may contain links, which administrators use to choose a disk.
     pub(crate) fn open(path: &Path) -> Result<Tree, Error> {
@@ -84,6 +87,17 @@ impl Tree {
     pub(crate) fn walk_from(
         &self,
         top: &[u8],
+        visit: impl FnMut(&[u8], &Handle) -> Result<(), Error>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        self.walk_except(top, |_, _| false, visit)
+    }
+
+    /// Like [`Tree::walk_from`], without the entries that `skips` chooses. It gets each path with a function that returns
+    /// the entry's version by a single system call.
+    pub(crate) fn walk_except(
+        &self,
+        top: &[u8],
+        mut skips: impl FnMut(&[u8], Peek<'_>) -> bool,
         mut visit: impl FnMut(&[u8], &Handle) -> Result<(), Error>,
     ) -> Result<Option<Vec<u8>>, Error> {
         let entry = self.find(top)?.ok_or(Errno::NOENT).at("read", &self.shown(top))?;
@@ -105,6 +119,9 @@ impl Tree {
             visit(&directory, &handle)?;
             for name in handle.names().at("list", &self.shown(&directory))? {
                 let path = join(&directory, &name);
+                if skips(&path, &|| handle.version_of_child(&name)) {
+                    continue;
+                }
                 match find(&handle.fd, &name).at("look at", &self.shown(&path))? {
                     Some(entry) if entry.is_directory() => waiting.push(path),
                     Some(entry) => visit(&path, &entry)?,
@@ -132,6 +149,12 @@ impl Handle {
 
     fn device(&self) -> (u32, u32) {
         (self.stat.stx_dev_major, self.stat.stx_dev_minor)
+    }
+
+    /// `name` is one of [`Handle::names`], so it cannot lead out of this directory.
+    fn version_of_child(&self, name: &[u8]) -> Option<Version> {
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+        rustix::fs::statx(&self.fd, name, flags, StatxFlags::BASIC_STATS).ok().as_ref().map(version)
     }
 
     /// Returns a path that always leads to this entry, also if it is a link or was renamed.

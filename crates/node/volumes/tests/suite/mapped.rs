@@ -127,6 +127,30 @@ mod exclusive {
         program.stop();
     }
 
+    /// Without a flush of the file, the second write would not set the ctime, and its entry would be kept.
+    #[test]
+    fn writes_to_pages_that_were_writable_before_a_listing_change_the_next_one() {
+        let (_dir, source, _) = directories();
+        let file = source.join("database");
+        fs::write(&file, vec![0; 1 << 20]).unwrap();
+        let mut program = Program::start(ON_REQUEST, &file);
+        program.set(5000, 1);
+        let (directory, mut listing) = (LocalVolume::open(&source).unwrap(), Vec::new());
+        let mut relist = || {
+            directory.relist(&mut listing, Writers::Running, || {}).unwrap();
+            listing.iter().find(|entry| entry.path == b"database").unwrap().clone()
+        };
+        let ctime = || fs::metadata(&file).unwrap().ctime();
+        wait_until("the ctime to be settled", || {
+            rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse).tv_sec > ctime() + 3
+        });
+        let settled = relist();
+        assert!(settled.is_settled && relist() == settled);
+        program.set(5000, 2);
+        assert_ne!(relist().version, settled.version);
+        program.stop();
+    }
+
     /// A page that becomes writable between syncfs and the listing of its file can change again without a new ctime. So
     /// this ctime must not count as settled.
     #[test]
