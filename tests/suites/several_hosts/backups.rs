@@ -1,8 +1,8 @@
 //! Off-site backups of a Compose project into a folder that all hosts share, and the restores of the manual.
 
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, time::Duration};
 
-use tests::{Hosts, cluster::output_of, project::Project};
+use tests::{Hosts, cluster::output_of, project::Project, wait_for};
 
 const DESTINATION: &str = "$TMPDIR/backups --key $TMPDIR/key";
 const READ: &str = "wharf exec db -- cat /data/a /files/b | xargs";
@@ -88,6 +88,31 @@ fn volumes_and_files_return_to_a_chosen_backup() {
     project.ok("wharf backup now; wharf down --volumes; wharf backup prune");
     project.ok("wharf backup restore data dir--files; wharf up -d");
     project.wait_for(READ, "one one");
+    hosts.end();
+}
+
+#[test]
+fn unchanged_volumes_stay_fresh_without_a_freeze() {
+    let hosts = Hosts::start(1);
+    let project = Project::on(hosts.host(1));
+    set_up(&project);
+    project.write(&services("box:1", "schedule: '*/2 * * * * *'"));
+    project.ok("wharf up -d");
+    let last_at = "wharf backup status -o json | grep -A 1 shop/data.1";
+    let await_backup = || {
+        let before = project.ok(last_at);
+        project.wait_for(&format!("[ \"$({last_at})\" != '{}' ] && echo newer", before.trim_end()), "newer");
+    };
+    let costs =
+        || (hosts.log(1, "agent").matches("frozen_ms").count(), project.ok("wharf backup ls data -o json"));
+    // Files are read again until they have settled, and each hour begins with a new entry.
+    wait_for("backups without costs", Duration::from_secs(120), || {
+        let before = costs();
+        (0..3).for_each(|_| await_backup());
+        if costs() == before { Ok(()) } else { Err(before) }
+    });
+    write(&project, "two");
+    project.wait_for("rm -rf /srv/new; wharf backup cp data a /srv/new; cat /srv/new/a", "two");
     hosts.end();
 }
 

@@ -9,13 +9,19 @@ use model::{
 };
 use store::{BackupChange, ReportedCopies, State};
 
-use crate::{Now, due_at, members::backup_source, restore_nodes, schedule::retry_at};
+use crate::{
+    Catalog, Now, due_at,
+    members::backup_source,
+    recovery::data_time,
+    restore_nodes,
+    schedule::{HOUR, retry_at},
+};
 
 /// With two, one long transfer does not hold up all others.
 const TASKS_PER_NODE: usize = 2;
 /// The shortest time between two backups of a changing state.
 const STATE_INTERVAL: Millis = Millis::from_secs(60);
-/// The pruning waits for running tasks, and holds new backups back unless one of them has run for longer than this.
+/// The pruning waits for tasks that have run for longer than this, because it only spares the data of recent uploads.
 const SHORT_TASK: Millis = Millis::from_secs(300);
 
 /// The memory of one leader.
@@ -25,6 +31,8 @@ pub struct Planner {
     running: Vec<Task>,
     /// The last backup of the state that this leader has made.
     saved: Option<Task>,
+    /// Whether the next pruning is exclusive.
+    prunes_alone: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -35,6 +43,8 @@ pub struct Task {
     pub work: Work,
     /// The state in which the task was planned.
     pub state: State,
+    /// Whether no other task runs beside this pruning, so that it can free a full destination without a delay.
+    pub is_exclusive: bool,
     began: Timestamp,
 }
 
@@ -52,6 +62,7 @@ pub enum Work {
 enum Queue {
     Restores,
     State,
+    Upkeep,
     Bulk,
 }
 
@@ -60,7 +71,8 @@ impl Work {
         match self {
             Work::Restore(_) => Queue::Restores,
             Work::Save(backup) if backup.subjects.contains_key(&BackupSubject::State) => Queue::State,
-            Work::Save(_) | Work::Check | Work::Prune => Queue::Bulk,
+            Work::Save(_) => Queue::Bulk,
+            Work::Check | Work::Prune => Queue::Upkeep,
         }
     }
 }
@@ -81,6 +93,30 @@ impl Task {
 
     fn copy_in(&self, state: &State, subject: &BackupSubject) -> Option<CopyId> {
         Some(state.volumes().get(&self.source_of(subject)?)?.current.id)
+    }
+
+    /// Returns the stored backup that stands for this one if the node finds the volumes unchanged. Only the record of the
+    /// last backup gets the new time then.
+    ///
+    /// The destination keeps the earlier time, so it gets a new entry wherever that matters: for each request, in each
+    /// period that a retention can count, and after each script, which a restore would otherwise report as lost.
+    pub fn reusable<'a>(&self, catalog: &'a Catalog) -> Option<&'a StoredBackup> {
+        let Work::Save(planned) = &self.work else { return None };
+        let (state, backups) = (&self.state, self.state.backups());
+        let records = || self.subjects.iter().filter_map(|subject| backups.record(subject));
+        let last = records().filter_map(|record| record.last.as_ref()).max_by_key(|last| last.sequence)?;
+        let stored = catalog.all().iter().rfind(|stored| stored.id == last.id)?;
+        let is_current = |(subject, origin): (&BackupSubject, &u64)| {
+            let time = data_time(subject, stored);
+            let has_all_scripts = |key: &VolumeKey| {
+                state.services_in(&key.namespace).all(|script| !state.has_run_since(script, key, time))
+            };
+            planned.subjects.get(subject) == Some(origin) && subject.volume().is_some_and(has_all_scripts)
+        };
+        let terms = |backup: &StoredBackup| (backup.at.0 / HOUR.0, backup.keep, backup.details.cluster);
+        let is_requested = records().any(|record| record.requested.is_some());
+        (!is_requested && terms(stored) == terms(planned) && stored.subjects.iter().all(is_current))
+            .then_some(stored)
     }
 
     /// Returns `false` once the task has to be cancelled.
@@ -121,7 +157,7 @@ impl Task {
 
 impl Planner {
     pub fn new(cluster: ClusterId) -> Planner {
-        Planner { cluster, running: Vec::new(), saved: None }
+        Planner { cluster, running: Vec::new(), saved: None, prunes_alone: false }
     }
 
     /// Returns the tasks to run now. The caller reports the end of each, after its result is in the state.
@@ -132,16 +168,15 @@ impl Planner {
                 .failure
                 .as_ref()
                 .map(|failure| retry_at(failure, Backoff::from_secs(5, 60), now.wall));
-            // The pruning of a full destination moves data without a delay.
             if retry.is_none_or(|at| at <= now.wall)
                 && restore.fetched_on.is_none()
                 && !self.runs(subject)
-                && !self.runs(&BackupSubject::Prune)
+                && !self.is_locked()
             {
                 self.begin_restore(cluster, subject, now);
             }
         }
-        if state.backups().are_on() {
+        if state.backups().are_on() && !self.is_locked() {
             self.begin_due(cluster, now);
         }
         self.running[before..].to_vec()
@@ -149,9 +184,16 @@ impl Planner {
 
     pub fn end(&mut self, task: &Task, has_succeeded: bool) {
         self.running.retain(|running| running.subjects != task.subjects);
+        self.prunes_alone &= !task.is_exclusive;
         if has_succeeded && task.subjects == [BackupSubject::State] {
             self.saved = Some(task.clone());
         }
+    }
+
+    /// Ends a pruning that has found the destination full, and has no result. It is repeated as an exclusive one.
+    pub fn repeat_alone(&mut self, task: &Task) {
+        self.end(task, false);
+        self.prunes_alone = true;
     }
 
     /// Returns the nodes that can work at the destination, the one with the most free space first.
@@ -168,14 +210,19 @@ impl Planner {
         let state = cluster.state;
         let overdue_since =
             |subject: &BackupSubject| due_at(state, subject, now).filter(|at| *at <= now.wall);
-        // A backup beside the pruning could refer to data that it removes from the index.
-        if self.runs(&BackupSubject::Prune) {
-            return;
-        } else if overdue_since(&BackupSubject::Prune).is_some() {
-            if self.running.is_empty() {
+        if overdue_since(&BackupSubject::Prune).is_some()
+            && !self.runs(&BackupSubject::Prune)
+            && self.running.iter().all(|task| now.cluster.since(task.began) < SHORT_TASK)
+        {
+            // Older agents free a full destination in each pruning.
+            let is_old = |node: &NodeId| {
+                cluster.observed.node(*node).is_some_and(|it| it.level < FeatureLevel::PROJECT_FAILOVER)
+            };
+            self.prunes_alone |= Planner::workers(cluster).iter().any(is_old);
+            if self.running.is_empty() || !self.prunes_alone {
                 self.begin_on_any_node(cluster, BackupSubject::Prune, now);
             }
-            if self.running.iter().all(|task| now.cluster.since(task.began) < SHORT_TASK) {
+            if self.prunes_alone {
                 return;
             }
         }
@@ -211,14 +258,22 @@ impl Planner {
         let source = |key: &VolumeKey| VolumeKey { slot: slot.unwrap_or(key.slot), ..key.clone() };
         let node_of = |key: &VolumeKey| Some(state.volumes().get(&source(key))?.current.node);
         let Some(node) = node_of(key) else { return };
-        let group = state.volume_group([key]).volumes;
-        let volumes =
-            group.iter().filter(|key| state.is_backed_up(key)).filter_map(|key| state.volumes().get(key));
-        let volumes: Vec<_> = volumes.filter(|volume| node_of(&volume.key) == Some(node)).collect();
         let is_changing = |key: &VolumeKey| {
             state.backups().restore(&BackupSubject::Volume(key.clone())).is_some()
                 || state.volumes().transfer_of(&source(key)).is_some_and(|transfer| transfer.is_switching())
         };
+        // A failover restores these together, so they have to be of one moment, whichever of them is due.
+        let project =
+            state.volumes().of_namespace(&key.namespace).map(|volume| &volume.key).filter(|other| {
+                fails_over(state, key)
+                    && fails_over(state, other)
+                    && node_of(other) == Some(node)
+                    && !is_changing(other)
+            });
+        let group = state.volume_group(project.chain([key])).volumes;
+        let volumes =
+            group.iter().filter(|key| state.is_backed_up(key)).filter_map(|key| state.volumes().get(key));
+        let volumes: Vec<_> = volumes.filter(|volume| node_of(&volume.key) == Some(node)).collect();
         let name = state.node_name(node);
         let node = match observed.node(node).filter(|_| observed.is_ready(node)) {
             _ if volumes.iter().any(|it| is_changing(&it.key)) => return,
@@ -235,15 +290,8 @@ impl Planner {
             }
             None => return,
         };
-        let stated = volumes
-            .iter()
-            .flat_map(|it| state.backup_users(&it.key))
-            .filter_map(|user| user.spec.backup.keep);
-        let mut keep = stated.reduce(Retention::union).unwrap_or(Retention::USUAL);
-        // Otherwise a series of `backup now` would remove the whole history.
-        if !keep.has_periods() {
-            keep.daily = 7;
-        }
+        let keep =
+            volumes.iter().map(|it| retention(state, &it.key)).fold(Retention::default(), Retention::union);
         let subjects =
             volumes.iter().map(|it| (BackupSubject::Volume(it.key.clone()), it.created_at.0)).collect();
         let mut backup = StoredBackup { keep, ..self.new_backup(state, subjects, now) };
@@ -275,6 +323,11 @@ impl Planner {
             BackupSubject::Check => Work::Check,
             BackupSubject::State | BackupSubject::Volume(_) | BackupSubject::Image(_) => Work::Save(backup),
         };
+        // A check and a pruning both rewrite the index.
+        if work.queue() == Queue::Upkeep && self.running.iter().any(|task| task.work.queue() == Queue::Upkeep)
+        {
+            return;
+        }
         // After a failure, the next node tries.
         let failures = record.and_then(|it| it.failure.as_ref()).map_or(0, |it| it.count as usize);
         let mut in_turn = nodes.iter().cycle().skip(failures % nodes.len().max(1)).take(nodes.len());
@@ -305,7 +358,15 @@ impl Planner {
         if !subjects.iter().any(|subject| self.runs(subject))
             && node.iter().all(|node| self.has_room(*node, &work))
         {
-            self.running.push(Task { subjects, node, work, state: state.clone(), began: now.cluster });
+            let is_exclusive = self.prunes_alone && matches!(work, Work::Prune);
+            self.running.push(Task {
+                subjects,
+                node,
+                work,
+                state: state.clone(),
+                is_exclusive,
+                began: now.cluster,
+            });
         }
     }
 
@@ -330,10 +391,29 @@ impl Planner {
         self.running.iter().any(|task| task.subjects.contains(subject))
     }
 
+    fn is_locked(&self) -> bool {
+        self.running.iter().any(|task| task.is_exclusive)
+    }
+
     fn has_room(&self, node: NodeId, work: &Work) -> bool {
         let competes = |task: &&Task| task.node == Ok(node) && task.work.queue() == work.queue();
         self.running.iter().filter(competes).count() < TASKS_PER_NODE
     }
+}
+
+/// Whether a volume returns to its newest backup, together with those of its project, after the loss of its node.
+fn fails_over(state: &State, key: &VolumeKey) -> bool {
+    state.membership(key).is_none() && state.failover_of(key).is_some()
+}
+
+/// Returns the retention that the users in the group of a volume ask for.
+fn retention(state: &State, key: &VolumeKey) -> Retention {
+    let group = state.volume_group([key]).volumes;
+    let stated =
+        group.iter().flat_map(|key| state.backup_users(key)).filter_map(|user| user.spec.backup.keep);
+    let keep = stated.reduce(Retention::union).unwrap_or(Retention::USUAL);
+    // Otherwise a series of `backup now` would remove the whole history.
+    if keep.has_periods() { keep } else { Retention { daily: 7, ..keep } }
 }
 
 /// Keeps the nodes that have an image, for all its platforms if any does.

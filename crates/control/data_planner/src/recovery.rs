@@ -281,7 +281,7 @@ fn unfinished<'s>(state: &'s State, subject: &BackupSubject) -> Option<&'s Pendi
 
 /// Returns the time up to which a backup has the work of the scripts around its target. The data of another volume has
 /// none of it.
-fn data_time(target: &BackupSubject, backup: &StoredBackup) -> Timestamp {
+pub(crate) fn data_time(target: &BackupSubject, backup: &StoredBackup) -> Timestamp {
     let until_freeze = backup.at.since(backup.details.planned_at.unwrap_or(backup.at));
     match backup.subjects.contains_key(target) {
         true => backup.details.data_time.map_or(backup.at, |time| time + until_freeze),

@@ -59,7 +59,7 @@ pub(crate) struct StreamClosed;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamError {
     Failed(String),
-    /// A restore does not fit on the disk.
+    /// A restore does not fit on the disk, or the destination of backups is full.
     NoSpace(String),
     /// An error that the server distinguishes from others.
     Refused(v1::relay_frame::relay_error::Kind, String),

@@ -33,6 +33,8 @@ pub(crate) enum View {
     Stored,
     /// The same, but without the cache on disk.
     Uncached,
+    /// Like `Stored`, but only these snapshots are listed.
+    Earlier { snapshots: Listing },
     /// Only these index files and packs are listed, and new index files are held back. There is no cache on disk.
     Chosen { index: Listing, packs: Listing },
 }
@@ -113,6 +115,7 @@ impl ReadBackend for Backend {
             }
             (FileType::Index, View::Chosen { index, .. }) => index.clone(),
             (FileType::Pack, View::Chosen { packs, .. }) => packs.clone(),
+            (FileType::Snapshot, View::Earlier { snapshots }) => snapshots.clone(),
             _ => self.objects.list(kind)?,
         }))
     }
@@ -124,7 +127,9 @@ impl ReadBackend for Backend {
         Ok(match (kind, &self.view) {
             (FileType::Config, _) => self.config.clone().ok_or(Error::Missing)?,
             (FileType::Key, _) | (_, View::Uncached | View::Chosen { .. }) => self.fetch(kind, id, None)?,
-            (_, View::Stored) => self.objects.cached(kind, id, || self.fetch(kind, id, None))?,
+            (_, View::Stored | View::Earlier { .. }) => {
+                self.objects.cached(kind, id, || self.fetch(kind, id, None))?
+            }
         })
     }
 
@@ -158,7 +163,9 @@ impl WriteBackend for Backend {
             (FileType::Snapshot, _) | (_, View::Chosen { .. }) => {
                 self.memory.held.lock().push((*id, content))
             }
-            (_, View::Stored | View::Uncached) => self.objects.put(&key(kind, id), content)?,
+            (_, View::Stored | View::Uncached | View::Earlier { .. }) => {
+                self.objects.put(&key(kind, id), content)?
+            }
         }
         Ok(())
     }

@@ -3,6 +3,10 @@
 //! rustic writes a new index before it deletes anything, which a full storage refuses. There, packs that no snapshot can
 //! read are deleted first, and the index follows. After an interruption between the two, all snapshots are intact, but
 //! backups of the deleted data fail until the next pruning or check.
+//!
+//! Otherwise backups can run meanwhile. They consist of young packs, which stay as they are, and of the data of their
+//! parents, which the caller keeps. They can also reuse data that the pruning has just marked as unused, so a second
+//! round takes such marks back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,23 +18,28 @@ use rustic_core::repofile::{BlobType, IndexFile};
 use rustic_core::{FileType, LimitOption, PruneOptions};
 
 use crate::access::{Deletion, Repository};
+use crate::backend::View;
 use crate::error::Error;
 use crate::objects::key;
 use crate::progress::Observer;
 
-/// Backups wait while packs are rewritten. The next run continues.
+/// The age up to which a pack may belong to a backup that still runs.
+const YOUNG: Duration = Duration::from_secs(30 * 60);
+/// Limits the duration of a run. The next one continues.
 const MAX_REPACK_BYTES: u64 = 2 << 30;
 /// The object that tests for room. The key is fixed, so that at most one is left behind.
 const FILLER: &str = "probe/room";
 /// A storage without room for the largest pack counts as full.
 const MIN_ROOM_BYTES: usize = 17 << 20;
 
-/// The caller's knowledge of the free space in the storage.
+/// The caller's knowledge of the free space in the storage. Backups may run meanwhile, unless it is `Lacking`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     Enough,
     /// It is tested with a large object, which a bucket with versions keeps for a while.
     Doubtful,
+    /// Like `Doubtful`, and a full storage is freed without a delay.
+    Lacking,
 }
 
 impl Repository {
@@ -42,7 +51,7 @@ impl Repository {
     }
 
     /// Removes these snapshots if they exist, marks unused packs, and deletes those marked at least `keep_unused` ago.
-    /// A full storage gets no such delay, so no backup may run meanwhile. One that refuses deletions is left as it is.
+    /// A storage that refuses deletions is left as it is. A full one fails with its refusal, except for [`Room::Lacking`].
     ///
     /// Fails with [`Error::Damaged`] while other snapshots lack data. The given ones are removed even then.
     pub fn prune(
@@ -54,7 +63,9 @@ impl Repository {
     ) -> Result<Deletion, Error> {
         self.objects().require_writable()?;
         self.objects().progress.report_to(observer);
-        let delay = Span::try_from(keep_unused).map_err(|error| Error::Invalid(error.to_string()))?;
+        let span = |time: Duration| Span::try_from(time).map_err(|error| Error::Invalid(error.to_string()));
+        let young = if room == Room::Lacking { Duration::ZERO } else { YOUNG };
+        let options = PruneOptions::default().keep_delete(span(keep_unused)?).keep_pack(span(young)?);
         // A lock protects only existing objects, so the test needs one. A full storage refuses it.
         let refusal = self.attempt(|repository| {
             repository.objects().delete(FILLER)?;
@@ -66,15 +77,19 @@ impl Repository {
             return Ok(Deletion::Refused(refusal));
         }
         let refusal = self.attempt(|repository| {
-            if room == Room::Doubtful {
+            if room != Room::Enough {
                 repository.require_room()?;
             }
-            repository.collect_garbage(delay, MAX_REPACK_BYTES)
+            let snapshots = || repository.objects().list(FileType::Snapshot);
+            let before = snapshots()?;
+            repository.collect_garbage(options.clone(), MAX_REPACK_BYTES)?;
+            if snapshots()? == before { Ok(()) } else { repository.collect_garbage(options, 0) }
         })?;
-        if refusal.is_some() {
-            self.run(|| self.make_room())?;
+        match (refusal, room) {
+            (None, _) => Ok(Deletion::Allowed),
+            (Some(_), Room::Lacking) => self.run(|| self.make_room()).map(|()| Deletion::Allowed),
+            (Some(refusal), Room::Enough | Room::Doubtful) => Err(refusal),
         }
-        Ok(Deletion::Allowed)
     }
 
     fn make_room(&self) -> Result<(), Error> {
@@ -83,7 +98,7 @@ impl Repository {
         let freed_bytes: u64 = packs.values().copied().map(u64::from).sum();
         // The rounds correct the index, rewrite partly used packs in the new room, and delete their originals.
         for repack_bytes in [0, MAX_REPACK_BYTES.min(freed_bytes / 2), 0] {
-            self.collect_garbage(Span::new(), repack_bytes)?;
+            self.collect_garbage(PruneOptions::default().keep_delete(Span::new()), repack_bytes)?;
         }
         self.require_room()
     }
@@ -102,12 +117,14 @@ impl Repository {
         self.objects().put(FILLER, content.into())
     }
 
-    fn collect_garbage(&self, delay: Span, repack_bytes: u64) -> Result<(), Error> {
+    fn collect_garbage(&self, options: PruneOptions, repack_bytes: u64) -> Result<(), Error> {
         let limit: LimitOption = format!("{repack_bytes}B").parse()?;
-        let options = PruneOptions::default().keep_delete(delay).max_repack(limit);
+        let options = options.max_repack(limit);
         self.unmark_ambiguous_blobs()?;
-        let rustic = self.rustic()?;
-        // Planning fails after damage, and also if a backup ends at the same time.
+        // rustic reads the index first, which would lack the data of a backup that ends before it lists the snapshots.
+        let snapshots = self.objects().list(FileType::Snapshot)?;
+        let rustic = self.with_view(View::Earlier { snapshots }).rustic()?;
+        // Planning fails after damage.
         let plan = rustic.prune_plan(&options).or_else(|_| {
             let diagnosis = self.diagnose()?;
             self.repair(&diagnosis)?;

@@ -7,6 +7,9 @@
 //! 3. The chunks with staged blocks and the clones are uploaded, and then the trees.
 //! 4. The snapshot is stored if a fresh index and a listing of the packs show all its data.
 //!
+//! If the first pass reads no file and yields the trees of a parent, no entry has changed between that parent and the
+//! beginning of the pass. The snapshot then has this moment, and the steps 2 and 3 are left out.
+//!
 //! Unsettled files need 1 MiB of memory per GiB. Start at [`Repository::save`], then read `live`.
 
 mod live;
@@ -22,9 +25,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustic_core::FileType;
 use rustic_core::jiff::{Timestamp, tz::TimeZone};
 use rustic_core::repofile::SnapshotFile;
+use rustic_core::{FileType, TreeId};
 use volumes::{Destination, Writers};
 
 use crate::access::Repository;
@@ -59,8 +62,10 @@ pub struct Save {
     /// The ids of earlier snapshots of these paths. Missing and damaged ones are ignored.
     pub parents: Vec<String>,
     pub tags: Vec<String>,
-    /// The time of the call. The snapshot's time is this plus the monotonic time until the freeze.
+    /// The time of the call. The snapshot's time is this plus the monotonic time until the last pass.
     pub begun_unix_ms: u64,
+    /// A parent whose id is returned, with the new time and tags, if no file has changed. Nothing is stored then.
+    pub reusable: Option<String>,
 }
 
 struct Saving<'a> {
@@ -70,12 +75,16 @@ struct Saving<'a> {
     /// The folders that have not failed. Sorted by path, as restic's trees are.
     folders: Vec<Live<'a>>,
     observer: &'a dyn Observer,
-    has_written: bool,
-    frozen_at: Instant,
+    /// The trees of the parents, until the first pass has ended.
+    roots: Option<Vec<TreeId>>,
+    /// The snapshot without its time, if the first pass has found no change.
+    unchanged: Option<SnapshotFile>,
+    /// The beginning of the last pass.
+    listed_at: Instant,
 }
 
 impl Repository {
-    /// Stores one snapshot of the folders. Freezes at most once, and sends no requests during the freeze.
+    /// Stores one snapshot of the folders. Freezes once, unless all are unchanged, and sends no requests meanwhile.
     ///
     /// A folder that cannot be read or staged is left out (see [`Observer::skipped`]), unless no other one remains. Files
     /// that change during the freeze are stored as they were read, and named in tags `changed=PATH`.
@@ -84,42 +93,59 @@ impl Repository {
         self.objects().require_writable()?;
         self.objects().progress.report_to(observer.clone());
         self.run(|| {
+            let roots = Vec::from_iter(save.parents.iter().flat_map(|parent| self.root_of(parent)));
             let mut saving = Saving {
                 packer: Packer::new(self.objects(), self.load_index()?),
                 packs: self.objects().list(FileType::Pack)?,
                 folders: Vec::new(),
                 observer: &*observer,
-                has_written: false,
-                frozen_at: begun,
+                roots: Some(roots.clone()),
+                unchanged: None,
+                listed_at: begun,
             };
             saving.keep(
                 sorted(&save.folders)?.into_iter().map(|folder| (folder, Live::open(folder))).collect(),
             )?;
-            for root in save.parents.iter().flat_map(|parent| self.root_of(parent)) {
+            for root in roots {
                 // The files below a damaged tree are read again.
                 saving.each(|folder, packer| folder.inherit(&packer.index, root).or(Ok(())))?;
             }
             volumes::capture(&mut saving)?;
-            if saving.folders.iter().any(Live::has_staged_changes) {
-                // Staged blocks can belong to blobs of this backup, which have to be readable.
-                saving.packer.flush()?;
-                saving.packer.index = self.load_index()?;
-            }
-            saving.each(Live::upload)?;
-            let time_ms = save.begun_unix_ms.saturating_add((saving.frozen_at - begun).as_millis() as u64);
+            let time_ms = save.begun_unix_ms.saturating_add((saving.listed_at - begun).as_millis() as u64);
             let time = Timestamp::from_millisecond(time_ms as i64)
                 .map_err(|error| Error::Invalid(error.to_string()))?;
-            let mut file = saving.finish()?;
+            let (mut file, index, packs) = match saving.unchanged.take() {
+                Some(file) => (file, saving.packer.index, saving.packs),
+                None => (self.upload(saving)?, self.load_index()?, self.objects().list(FileType::Pack)?),
+            };
+            if !Usage::new(index, &packs).is_complete(file.tree) {
+                return Err(Error::Incomplete);
+            }
             file.time = time.to_zoned(TimeZone::UTC);
             save.tags.iter().for_each(|tag| file.tags.add(tag.clone()));
-            self.publish(&file)
+            let reused = save.reusable.as_ref().filter(|id| self.root_of(id) == Ok(file.tree));
+            match reused.and_then(|id| id.parse().ok()) {
+                Some(id) => Ok(Snapshot::new(id, &file)),
+                None => self.publish(&file),
+            }
         })
     }
 
-    fn publish(&self, file: &SnapshotFile) -> Result<Snapshot, Error> {
-        if !Usage::new(self.load_index()?, &self.objects().list(FileType::Pack)?).is_complete(file.tree) {
-            return Err(Error::Incomplete);
+    /// Stores the data that the passes have left, and the trees. Returns the snapshot without its time.
+    fn upload(&self, mut saving: Saving<'_>) -> Result<SnapshotFile, Error> {
+        if saving.folders.iter().any(Live::has_staged_changes) {
+            // Staged blocks can belong to blobs of this backup, which have to be readable.
+            saving.packer.flush()?;
+            saving.packer.index = self.load_index()?;
         }
+        saving.each(Live::upload)?;
+        let mut file = saving.describe()?;
+        saving.packer.flush()?;
+        file.summary.get_or_insert_default().data_added_packed = saving.packer.uploaded_bytes();
+        Ok(file)
+    }
+
+    fn publish(&self, file: &SnapshotFile) -> Result<Snapshot, Error> {
         let mut written = self.backend.capture(|| self.rustic()?.save_snapshots(vec![file.clone()]))?;
         let (id, content) = written.pop().ok_or(Error::Incomplete)?;
         self.objects().put(&key(FileType::Snapshot, &id), content)?;
@@ -131,21 +157,28 @@ impl Destination for Saving<'_> {
     type Error = Error;
 
     fn pass(&mut self, writers: Writers) -> Result<Duration, Error> {
+        self.listed_at = Instant::now();
         self.each(|folder, packer| folder.pass(packer, writers))?;
-        if !self.has_written {
-            // A destination that refuses writes fails here, before the freeze.
-            self.packer.flush()?;
-            self.has_written = true;
+        if let Some(roots) = self.roots.take() {
+            if self.folders.iter().all(Live::is_inherited) {
+                self.unchanged = Some(self.describe()?).filter(|file| roots.contains(&file.tree));
+            }
+            if self.unchanged.is_none() {
+                // A destination that refuses writes fails here, before the freeze.
+                self.packer.flush()?;
+            }
         }
         Ok(self.folders.iter().map(|folder| folder.interruption).sum())
+    }
+
+    fn is_unchanged(&self) -> bool {
+        self.unchanged.is_some()
     }
 
     fn freeze(&mut self) -> Result<(), Error> {
         let packs = std::mem::take(&mut self.packs);
         self.each(|folder, packer| folder.check_prospects(&packer.index, &packs))?;
-        self.observer.freeze().map_err(Error::Freeze)?;
-        self.frozen_at = Instant::now();
-        Ok(())
+        self.observer.freeze().map_err(Error::Freeze)
     }
 
     fn thaw(&mut self) -> Result<(), Error> {
@@ -175,8 +208,8 @@ impl<'a> Saving<'a> {
         Ok(())
     }
 
-    /// Stores the trees, and returns the snapshot without its time.
-    fn finish(mut self) -> Result<SnapshotFile, Error> {
+    /// Adds the trees of the last listing to the packer, and returns the snapshot without its time.
+    fn describe(&mut self) -> Result<SnapshotFile, Error> {
         let mut file = SnapshotFile { hostname: HOST.to_owned(), ..SnapshotFile::default() };
         let summary = file.summary.get_or_insert_default();
         let mut trees = Trees::new(&self.packer);
@@ -192,8 +225,6 @@ impl<'a> Saving<'a> {
             }
         }
         file.tree = trees.finish()?;
-        self.packer.flush()?;
-        summary.data_added_packed = self.packer.uploaded_bytes();
         let changed =
             self.folders.iter().flat_map(|live| live.findings.changed.iter().map(|path| live.path_of(path)));
         for path in changed.take(MAX_CHANGED) {

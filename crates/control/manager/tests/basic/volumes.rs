@@ -3,6 +3,7 @@
 mod backups;
 mod failover;
 mod folders;
+mod frequent_backups;
 mod members;
 mod recoveries;
 

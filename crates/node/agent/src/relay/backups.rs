@@ -64,12 +64,13 @@ pub(super) async fn serve(
             Work::Save(save) => job.save(save, state),
             Work::Restore(all) => job.restore_all(all.folders, &events),
             Work::Read(folder) => job.read(folder),
-            Work::Unlock(_)
-            | Work::Probe(_)
-            | Work::List(_)
-            | Work::Prune(_)
-            | Work::Forget(_)
-            | Work::Check(_) => job.run(work, &[]),
+            Work::Prune(_) => match job.run(work, &[]) {
+                Err(StreamError::NoSpace(refusal)) => Ok(job.report(Report::NoSpace(refusal))?),
+                result => result,
+            },
+            Work::Unlock(_) | Work::Probe(_) | Work::List(_) | Work::Forget(_) | Work::Check(_) => {
+                job.run(work, &[])
+            }
         }
     })
     .await

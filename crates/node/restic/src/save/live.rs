@@ -70,7 +70,7 @@ impl<'a> Live<'a> {
         })
     }
 
-    /// Notes this folder's files in a snapshot, except for those that lack data.
+    /// Notes this folder's files in a snapshot, except for those that lack data. They are the first listing.
     pub(super) fn inherit(&mut self, index: &Indexed, root: TreeId) -> Result<(), Error> {
         let Some(top) = snapshot::find(index, root, Path::new(&self.folder.path))? else { return Ok(()) };
         snapshot::walk(index, PathBuf::new(), &top, |path, node| {
@@ -79,6 +79,9 @@ impl<'a> Live<'a> {
             {
                 self.inherited
                     .insert(identity(path.as_os_str().as_bytes(), node::version(node)), blobs.clone());
+                // An unsettled file has a ctime that never matches. Only files with content get that mark.
+                let entry = node::to_entry(path, node).filter(|_| !blobs.is_empty());
+                self.listing.extend(entry.map(|entry| Entry { is_settled: true, ..entry }));
             }
             Ok(())
         })
@@ -139,12 +142,7 @@ impl<'a> Live<'a> {
 
     /// Returns the path of an entry that has vanished during a freeze, if there is one.
     fn list(&mut self, packer: &Packer<'_>, writers: Writers) -> Result<Option<Vec<u8>>, Error> {
-        self.listing.clear();
-        let listed = self.original.list(writers, &mut |entries| {
-            self.listing.extend(entries);
-            packer.objects.progress.report();
-            Ok(())
-        });
+        let listed = self.original.relist(&mut self.listing, writers, || packer.objects.progress.report());
         // The format cannot store every name of an attribute.
         for entry in self.listing.iter().filter(|entry| !entry.attributes.xattrs.is_empty()) {
             node::from_entry(&self.path_of(&entry.path), entry)?;
@@ -165,6 +163,11 @@ impl<'a> Live<'a> {
         }
         // The first pass finds the changes since the last backup, which say nothing about their rate.
         if self.passes > 1 { self.staging.require(self.findings.growth_bytes) } else { Ok(()) }
+    }
+
+    /// Whether the parents have the content of all listed files.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.contents.is_empty()
     }
 
     /// Whether a chunk consists of a blob and of staged blocks.

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use restic::{Deletion, Error};
+use restic::{Deletion, Error, Room};
 
 use crate::site::{DAY, Event, Site, hook, quiet};
 
@@ -22,6 +22,7 @@ fn a_save_fails_if_its_data_is_pruned_meanwhile() {
     let site = Site::new();
     site.random_file("file", "1M");
     let (old, other) = (site.save(), site.clone());
+    site.shell("touch .");
     let pruner = hook(move |event| {
         if event == Event::Thaw {
             other.prune(&[&old], DAY).unwrap()
@@ -29,6 +30,37 @@ fn a_save_fails_if_its_data_is_pruned_meanwhile() {
     });
     assert_eq!(site.try_save(pruner), Err(Error::Incomplete));
     site.assert_restores(&site.save());
+}
+
+#[test]
+fn a_save_succeeds_beside_prunings_that_expect_it() {
+    let site = Site::new();
+    site.random_file("file", "1M");
+    let other = site.clone();
+    // At the freeze, the index has the packs of the file, and no snapshot needs them yet.
+    let pruner = hook(move |event| {
+        if event != Event::Progress {
+            assert_eq!(other.open().prune(&[], DAY, Room::Enough, quiet()), Ok(Deletion::Allowed));
+        }
+    });
+    site.assert_restores(&site.try_save(pruner).unwrap().id);
+    site.restic("check --read-data");
+}
+
+#[test]
+fn repeated_saves_leave_few_objects_after_pruning() {
+    let site = Site::new();
+    let save = |_| {
+        site.random_file("file", "9K");
+        site.save()
+    };
+    let ids = Vec::from_iter((0..20).map(save));
+    let earlier = Vec::from_iter(ids[..19].iter().map(String::as_str));
+    (0..2).for_each(|_| site.prune(&earlier, Duration::ZERO).unwrap());
+    let counts =
+        site.shell("cd $REPO; for kind in snapshots index data; do find $kind -type f | wc -l; done | xargs");
+    assert_eq!(counts, "1 1 2");
+    site.assert_restores(&ids[19]);
 }
 
 #[test]
@@ -86,6 +118,10 @@ fn a_full_folder_takes_backups_right_after_pruning() {
         fill(&site, room);
         site.random_file("file", "20M");
         assert!(matches!(site.try_save(quiet()), Err(Error::Storage { is_refusal: true, .. })));
+        let packs = site.shell("ls $REPO/data/*");
+        let shared = site.open().prune(&[], DAY, Room::Doubtful, quiet());
+        assert!(matches!(shared, Err(Error::Storage { is_refusal: true, .. })), "{shared:?}");
+        assert_eq!(site.shell("ls $REPO/data/*"), packs);
         assert!(site.prune(&[], DAY).unwrap_err().to_string().contains("free space"));
         site.prune(&[&old], DAY).unwrap();
         site.assert_restores(&site.save());
@@ -114,8 +150,5 @@ fn a_folder_that_is_mounted_read_only_is_not_pruned() {
     let site = with_small_folder();
     let id = site.save();
     site.shell("mount -o remount,ro $REPO");
-    assert!(matches!(
-        site.open().prune(&[id], DAY, restic::Room::Doubtful, quiet()),
-        Ok(Deletion::Refused(_))
-    ));
+    assert!(matches!(site.open().prune(&[id], DAY, Room::Lacking, quiet()), Ok(Deletion::Refused(_))));
 }

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use restic::{Error, Folder, Observer};
+use restic::{Error, Folder, Observer, Save};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use crate::site::{Event, Hook, PATH, Site, folder, hook, quiet, settle};
 use crate::snapshot::assert_equal;
 
-/// Runs one script just before the freeze, and one just after it.
+/// Runs one script just before the freeze, and one just after it. The volume changes at once, so that there is a freeze.
 fn writer(site: &Site, before: &'static str, after: &'static str) -> Arc<Hook> {
+    site.shell("touch .");
     let site = site.clone();
     hook(move |event| match event {
         Event::Freeze => drop(site.shell(before)),
@@ -45,6 +46,57 @@ fn all_folders_have_the_state_of_the_freeze() {
     assert_equal(&site.root.join("then/data"), &site.restore(&saved.id, "").unwrap());
     assert_eq!(site.restic("dump latest /log/wal"), "new");
     assert_eq!(site.open().snapshots().unwrap(), [saved]);
+}
+
+#[test]
+fn an_unchanged_folder_needs_no_freeze_and_no_write() {
+    let site = Site::new();
+    site.shell("mkdir -p a/b; echo 1 >a/file; ln a/file twin; ln -s a link; touch empty; chmod 4750 twin");
+    settle();
+    let first = site.save();
+    let objects = || site.shell("find $REPO -type f -printf '%P\\n' | sort");
+    let before = objects();
+    let order = Save { reusable: Some(first.clone()), begun_unix_ms: 9_000_000, ..site.order() };
+    let verified = site.open().save(&order, never_frozen()).unwrap();
+    assert!(verified.id == first && verified.time_unix_ms >= 9_000_000, "{verified:?}");
+    assert_eq!(objects(), before);
+
+    let second = site.try_save(never_frozen()).unwrap().id;
+    assert_eq!(objects().replace(&format!("\nsnapshots/{second}"), ""), before);
+    site.assert_restores(&second);
+
+    site.shell("rm $REPO/data/*/*");
+    site.open().save(&Save { reusable: Some(first), ..site.order() }, never_frozen()).unwrap_err();
+}
+
+#[test]
+fn a_folder_with_any_change_is_stored_again() {
+    let changes = [
+        "cp -p a/file ../time; echo 2 >a/file; touch -r ../time a/file",
+        "chmod 0 a/file",
+        "chmod 0 empty",
+        "rm a/file",
+        "mv a b",
+        "mkdir a/new",
+        "ln -sfn other link",
+        "echo 2 >../record",
+    ];
+    let sites = changes.map(|_| Site::new());
+    sites
+        .iter()
+        .for_each(|it| drop(it.shell("mkdir a; echo 1 | tee a/file ../record; ln -s a link; touch empty")));
+    settle();
+    let save = |site: &Site, reusable| {
+        let mut order = Save { reusable, ..site.order() };
+        order.folders[0].record = Some(site.root.join("disk/record"));
+        site.open().save(&order, quiet()).unwrap().id
+    };
+    let firsts = Vec::from_iter(sites.iter().map(|site| save(site, None)));
+    sites.iter().zip(changes).for_each(|(site, change)| drop(site.shell(change)));
+    settle();
+    for ((site, first), change) in sites.iter().zip(firsts).zip(changes) {
+        assert_ne!(save(site, Some(first.clone())), first, "{change}");
+    }
 }
 
 #[test]
@@ -141,7 +193,7 @@ fn killed_saves_and_prunes_leave_only_complete_snapshots() {
         site.open().save(&order, killer.clone()).unwrap();
         return site
             .open()
-            .prune(&order.parents, Duration::ZERO, restic::Room::Doubtful, killer)
+            .prune(&order.parents, Duration::ZERO, restic::Room::Lacking, killer)
             .map(drop)
             .unwrap();
     }

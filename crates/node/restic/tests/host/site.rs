@@ -130,6 +130,7 @@ impl Site {
             parents: parents.chain(["0".repeat(64)]).collect(),
             tags: vec!["a=1,b".into()],
             begun_unix_ms: 1_000_000,
+            reusable: None,
         }
     }
 
@@ -157,7 +158,7 @@ impl Site {
             .prune(
                 &Vec::from_iter(forget.iter().map(|id| id.to_string())),
                 keep,
-                restic::Room::Doubtful,
+                restic::Room::Lacking,
                 quiet(),
             )
             .map(|deletion| assert_eq!(deletion, Deletion::Allowed))

@@ -242,7 +242,7 @@ mod full {
                 Site { access: session(&server, &["s3:GetObject", "s3:ListBucket"]), ..site.clone() };
             for user in [&site, &reader] {
                 assert!(matches!(
-                    user.open().prune(&[], DAY, restic::Room::Doubtful, quiet()),
+                    user.open().prune(&[], DAY, restic::Room::Lacking, quiet()),
                     Ok(Deletion::Refused(_))
                 ));
                 assert!(user.open().forget(&old).unwrap_err().to_string().starts_with("cannot delete"));
@@ -274,7 +274,7 @@ mod full {
                 let mut faults = vec![full; proxy.requests() + requests];
                 faults.extend([Fault::Status(300); 1000]);
                 proxy.inject(&faults);
-                let error = repository.prune(&old, DAY, restic::Room::Doubtful, quiet()).unwrap_err();
+                let error = repository.prune(&old, DAY, restic::Room::Lacking, quiet()).unwrap_err();
                 proxy.inject(&[]);
                 site.assert_restores(&id);
                 if error.to_string().contains("QuotaExceeded") {

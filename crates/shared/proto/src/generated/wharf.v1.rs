@@ -6368,6 +6368,9 @@ pub mod backup_job {
         pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         #[prost(uint64, tag = "4")]
         pub begun_unix_ms: u64,
+        /// A parent that stands for the new snapshot if no file has changed. It is reported with the new time and tags.
+        #[prost(string, optional, tag = "5")]
+        pub reusable: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
@@ -6448,6 +6451,9 @@ pub struct BackupIds {
     /// For `prune`: tests whether the destination has room for backups, and otherwise frees space without a delay.
     #[prost(bool, tag = "2")]
     pub may_be_full: bool,
+    /// For `prune`: backups may run meanwhile, so a full destination is only reported, as `no_space`.
+    #[prost(bool, tag = "3")]
+    pub is_shared: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
@@ -6507,7 +6513,7 @@ pub mod backup_report {
         Freeze(bool),
         #[prost(string, tag = "7")]
         Error(::prost::alloc::string::String),
-        /// Like `error`, if a restore does not fit.
+        /// Like `error`, if a restore does not fit. The leader gets it from a shared pruning.
         #[prost(string, tag = "9")]
         NoSpace(::prost::alloc::string::String),
         /// For the leader: the reason why a probe or a pruning could not delete.
@@ -6544,6 +6550,12 @@ pub struct GetBackupsResponse {
     /// The backups of clusters from which this one does not descend.
     #[prost(message, repeated, tag = "7")]
     pub foreign_backups: ::prost::alloc::vec::Vec<StoredBackup>,
+    /// The times from which the backups of closed previews are removed, by their ids.
+    #[prost(btree_map = "string, uint64", tag = "8")]
+    pub expires_at_unix_ms: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// Nested message and enum types in `GetBackupsResponse`.
 pub mod get_backups_response {

@@ -1,9 +1,10 @@
 //! Projects with `failover`, and the placement of volumes that depend on each other.
 
 use manager::host_loss::{self, Facts};
-use model::{Desired, FeatureLevel, NodeId};
+use model::{BackupSubject, Desired, FeatureLevel, NodeId};
+use store::BackupChange;
 
-use super::{Test, assert_contains};
+use super::{Test, assert_contains, data};
 use crate::script::Script;
 
 /// Returns a cluster with three servers, three nodes and a destination.
@@ -70,6 +71,21 @@ fn backups_are_due_twice_within_the_limit_and_an_older_one_is_a_problem_before_a
         &test.problems(),
         "`maxBackupAge` allows 5m; `wharf backup recover-host n1` accepts that loss",
     );
+}
+
+#[test]
+fn a_backup_has_all_volumes_of_its_project_that_fail_over_from_the_node() {
+    for (fields, expected) in [(" failover=3000s", vec!["data", "uploads"]), ("", vec!["data"])] {
+        let mut test =
+            deployed(&format!("db volume=data{fields} + web volume=uploads{fields} + log volume=plain"));
+        test.run(&format!("cordon # n2; cordon # n3; apply # web volume=foreign in=other{fields}"));
+        test.run(&format!("uncordon # n2; cordon # n1; apply # cache volume=elsewhere{fields}"));
+        assert_eq!(volume_nodes(&test), [1, 2, 1, 1, 1]);
+        test.change_backups(BackupChange::Request { subjects: vec![BackupSubject::Volume(data())] });
+        let tasks = test.tasks();
+        let names = tasks[0].subjects.iter().filter_map(BackupSubject::volume).map(|key| key.name.as_str());
+        assert_eq!(Vec::from_iter(names), expected);
+    }
 }
 
 #[test]

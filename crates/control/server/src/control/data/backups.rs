@@ -115,8 +115,8 @@ impl Control {
         };
         remote
             .run(Work::Forget(v1::BackupIds {
-                may_be_full: false,
                 ids: named.iter().map(find).collect::<Result<_, _>>()?,
+                ..Default::default()
             }))
             .await
             .map(drop)

@@ -8,7 +8,7 @@ mod work;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use data_planner::{Now, Planner, Task};
+use data_planner::{Now, Planner, Task, Work};
 use manager::{Request, View};
 use model::{BackupSubject, ClusterId};
 use parking_lot::Mutex;
@@ -29,6 +29,14 @@ pub(crate) struct Running {
     pub(crate) progress: Arc<Mutex<BTreeMap<BackupSubject, Progress>>>,
 }
 
+enum Outcome {
+    Succeeded,
+    /// Also for a cancelled task.
+    Failed,
+    /// A pruning has to free space at once, which it must not do beside other tasks.
+    DestinationFull,
+}
+
 pub(crate) fn now(view: &View) -> Now {
     Now { cluster: view.clock.cluster_time(clock::now()), wall: clock::wall() }
 }
@@ -45,40 +53,49 @@ pub(super) async fn run(leader: Leader) {
         }
         drop(view);
         tokio::select! {
-            Some((has_succeeded, task)) = tasks.join_next() => {
+            Some((outcome, task)) = tasks.join_next() => {
                 leader.backups.progress.lock().retain(|subject, _| !task.subjects.contains(subject));
-                planner.end(&task, has_succeeded);
+                match outcome {
+                    Outcome::Succeeded => planner.end(&task, true),
+                    Outcome::Failed => planner.end(&task, false),
+                    Outcome::DestinationFull => planner.repeat_alone(&task),
+                }
             }
             () = sleep(CHECK_INTERVAL) => {}
         }
     }
 }
 
-/// Returns whether the task has succeeded.
-async fn attempt(leader: &Leader, task: &Task) -> bool {
+async fn attempt(leader: &Leader, task: &Task) -> Outcome {
     let mut views = leader.event_loop.views();
     let recorded = async {
         leader.event_loop.view().await?;
         let changes = tokio::select! {
             changes = work::execute(leader, task) => changes?,
-            _ = views.wait_for(|view| !task.is_wanted(&view.state)) => return Ok(false),
+            _ = views.wait_for(|view| !task.is_wanted(&view.state)) => return Ok(Outcome::Failed),
         };
         for change in changes {
             record(leader, change).await?;
         }
-        Ok::<_, tonic::Status>(true)
+        Ok::<_, tonic::Status>(Outcome::Succeeded)
     };
     let status = match recorded.await {
-        Ok(has_succeeded) => return has_succeeded,
+        Ok(outcome) => return outcome,
         Err(status) => status,
     };
+    if matches!(task.work, Work::Prune)
+        && !task.is_exclusive
+        && status.code() == tonic::Code::ResourceExhausted
+    {
+        return Outcome::DestinationFull;
+    }
     tracing::warn!(subjects = ?task.subjects, error = status.message(), "a task of the backups has failed");
     // The restart of an agent is no failure. If the task never ends, it becomes overdue.
     let failure = task.record(task.subjects.clone(), Err(status.message().to_owned()), clock::wall());
     if status.code() == tonic::Code::Unavailable || record(leader, failure).await.is_err() {
         sleep(CHECK_INTERVAL).await;
     }
-    false
+    Outcome::Failed
 }
 
 /// Returns once the local view has the change.

@@ -33,7 +33,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(3_600);
 const QUOTED_BYTES: usize = 300;
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
-/// Returns the changes that record the success.
+/// Returns the changes that record the success. A pruning that finds the destination full fails with `ResourceExhausted`,
+/// unless it is exclusive.
 pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupChange>, Status> {
     let (node, backups) = (task.node.clone().map_err(Status::failed_precondition)?, task.state.backups());
     let destination = backups.destination().ok_or_else(|| Status::internal("there is no destination"))?;
@@ -47,9 +48,9 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
         .any(|record| record.requested.is_some());
     let work = match &task.work {
         Work::Save(backup) => {
-            remote.owned_catalog().await?;
+            let reusable = task.reusable(&remote.owned_catalog().await?).map(|stored| stored.id.clone());
             run_commands(leader, task, node).await?;
-            job::Work::Save(save(task, backup))
+            job::Work::Save(save(task, backup, reusable))
         }
         Work::Restore(restores) => {
             job::Work::Restore(restore(&leader.event_loop.local_view(), restores, node))
@@ -66,6 +67,7 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
             let (own, foreign) = catalog.divide(remote.cluster, &destination.lineage);
             job::Work::Prune(v1::BackupIds {
                 may_be_full: is_requested || backups.records().any(|(_, record)| record.failure.is_some()),
+                is_shared: !task.is_exclusive,
                 ids: data_planner::expired(&leader.event_loop.view().await?.state, &own, &foreign),
             })
         }
@@ -82,6 +84,9 @@ pub(super) async fn execute(leader: &Leader, task: &Task) -> Result<Vec<BackupCh
         }
     }
     let reports = Remote::follow(relay, show).await?;
+    if let Some(Report::NoSpace(refusal)) = reports.last() {
+        return Err(Status::resource_exhausted(refusal));
+    }
     // Credentials that cannot delete are no problem, unless a user asks for a deletion.
     match reports.iter().find_map(refused_deletion).filter(|_| is_requested) {
         Some(refusal) => Err(Status::failed_precondition(refusal)),
@@ -136,7 +141,7 @@ fn restore(view: &View, restores: &BTreeMap<BackupSubject, PendingRestore>, node
     Folders { folders: restores.iter().map(folder).collect() }
 }
 
-fn save(task: &Task, backup: &StoredBackup) -> job::Save {
+fn save(task: &Task, backup: &StoredBackup, reusable: Option<String>) -> job::Save {
     let folder = |it: &BackupSubject| Folder {
         subject: it.to_string(),
         copy: task.copy_of(it).map_or(0, |id| id.0),
@@ -145,9 +150,11 @@ fn save(task: &Task, backup: &StoredBackup) -> job::Save {
     };
     let last = |it| Some(task.state.backups().record(it)?.last.as_ref()?.id.clone());
     let mut parents: Vec<String> = task.subjects.iter().filter_map(last).collect();
+    parents.sort();
     parents.dedup();
     let folders = task.subjects.iter().map(folder).collect();
-    job::Save { folders, parents, tags: data_planner::tags::write(backup), begun_unix_ms: clock::wall().0 }
+    let tags = data_planner::tags::write(backup);
+    job::Save { folders, parents, tags, begun_unix_ms: clock::wall().0, reusable }
 }
 
 fn results(task: &Task, reports: &[Report]) -> Vec<BackupChange> {

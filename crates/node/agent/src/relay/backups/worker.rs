@@ -76,7 +76,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
         Work::Probe(_) if is_read_only => drop(open()?),
         Work::Probe(_) => agent.report_deletion(open().and_then(|_| access.probe())?)?,
         Work::List(_) => open()?.snapshots()?.into_iter().try_for_each(|it| agent.report(snapshot(it)))?,
-        Work::Save(v1::backup_job::Save { folders, parents, tags, begun_unix_ms }) => {
+        Work::Save(v1::backup_job::Save { folders, parents, tags, begun_unix_ms, reusable }) => {
             let folder = |it: Folder| restic::Folder {
                 path: it.subject,
                 directory: it.directory.into(),
@@ -88,6 +88,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
                 parents,
                 tags,
                 begun_unix_ms,
+                reusable,
             };
             agent.report(snapshot(open()?.save(&save, agent.clone())?))?;
         }
@@ -110,10 +111,7 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
             )?)))?;
         }
         Work::Forget(all) => open()?.forget(&all.ids)?,
-        Work::Prune(all) => {
-            let room = if all.may_be_full { Room::Doubtful } else { Room::Enough };
-            agent.report_deletion(open()?.prune(&all.ids, KEEP_UNUSED, room, agent.clone())?)?;
-        }
+        Work::Prune(all) => prune(open()?, &all, agent)?,
         Work::Check(part) => {
             let damage = open()?.check(part % CHECKED_PARTS, CHECKED_PARTS, agent.clone())?;
             if !damage.is_empty() {
@@ -122,6 +120,20 @@ fn execute(job: v1::BackupJob, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>>
         }
     }
     Ok(())
+}
+
+fn prune(repository: Repository, order: &v1::BackupIds, agent: &Arc<Agent>) -> Result<(), Box<dyn Error>> {
+    let room = match (order.is_shared, order.may_be_full) {
+        (true, false) => Room::Enough,
+        (true, true) => Room::Doubtful,
+        (false, _) => Room::Lacking,
+    };
+    match repository.prune(&order.ids, KEEP_UNUSED, room, agent.clone()) {
+        Err(refusal @ restic::Error::Storage { is_refusal: true, .. }) if order.is_shared => {
+            Ok(agent.report(Report::NoSpace(refusal.to_string()))?)
+        }
+        deletion => Ok(agent.report_deletion(deletion?)?),
+    }
 }
 
 /// Restores a folder, or rehearses that. Returns the free bytes that it is still going to take.

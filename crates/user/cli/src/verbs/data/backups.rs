@@ -112,7 +112,7 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
         }
         BackupVerb::Rm { ids, consent } => {
             crate::verbs::confirm::confirm_deletion(consent, "backup", &ids)?;
-            change(client, Change::Remove(v1::BackupIds { ids, may_be_full: false })).await?;
+            change(client, Change::Remove(v1::BackupIds { ids, ..Default::default() })).await?;
             say("deleted; the space is free within two days");
         }
         BackupVerb::Off => {
