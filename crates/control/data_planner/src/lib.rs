@@ -29,6 +29,6 @@ pub use orders::volume_orders;
 pub use planner::{Planner, Task, Work};
 pub use recovery::{Choice, Recovery, lost_names};
 pub use removals::removals;
-pub use retention::expired;
+pub use retention::{expired, expiries};
 pub use schedule::{Now, due_at, is_overdue};
 pub use transfers::{holds_attempts, next_change, paused_writer};

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BackupSubject, Millis, Retention, StoredBackup};
+use model::{BackupSubject, Millis, Retention, StoredBackup, Timestamp};
 use store::State;
 
 use crate::schedule::{DAY, HOUR};
@@ -29,6 +29,9 @@ const RULES: [Rule; 5] = [
     Rule { period_ms: Some(30 * DAY.0), count: |keep| keep.monthly },
 ];
 
+/// A subject with the number that tells it from earlier ones of the same name.
+type Life<'a> = (&'a BackupSubject, &'a u64);
+
 const PREVIEWS_KEPT_FOR: Millis = Millis(7 * DAY.0);
 
 /// Returns the ids of the backups to remove. `all` has the oldest first. The `foreign` backups stay, with their images.
@@ -37,10 +40,6 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
     if state.backups().record(&BackupSubject::Check).is_some_and(|check| check.failure.is_some()) {
         return Vec::new();
     }
-    let mut histories: BTreeMap<_, Vec<&StoredBackup>> = BTreeMap::new();
-    for backup in all {
-        backup.subjects.iter().for_each(|subject| histories.entry(subject).or_default().push(backup));
-    }
     let (mut kept, mut images) = (state.backups().in_use(), state.backed_up_images());
     images.extend(foreign.iter().flat_map(|backup| &backup.needs));
     let states = Vec::from_iter(all.iter().filter(|it| it.subjects.contains_key(&BackupSubject::State)));
@@ -48,13 +47,12 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
         states[..states.partition_point(|it| it.sequence <= backup.sequence)].last().copied()
     };
     // The order of subjects has states and volumes before images.
-    for ((subject, origin), history) in histories {
-        let exists = |key| state.volumes().get(key).is_some_and(|volume| volume.created_at.0 == *origin);
-        let is_old_preview = history.last().zip(all.last()).is_some_and(|(last, newest)| {
-            last.details.is_of_preview && newest.at.since(last.at) > PREVIEWS_KEPT_FOR
-        });
+    for ((subject, origin), history) in histories(all) {
+        let has_ended = end_of(state, (subject, origin), &history)
+            .zip(all.last())
+            .is_some_and(|(end, newest)| newest.at > end);
         let staying = match subject {
-            BackupSubject::Volume(key) if is_old_preview && !exists(key) => Vec::new(),
+            _ if has_ended => Vec::new(),
             BackupSubject::Image(image) => {
                 Vec::from_iter(history.last().copied().filter(|_| images.contains(image)))
             }
@@ -65,6 +63,36 @@ pub fn expired(state: &State, all: &[StoredBackup], foreign: &[StoredBackup]) ->
         kept.extend(staying.iter().map(|backup| backup.id.as_str()));
     }
     all.iter().map(|backup| backup.id.clone()).filter(|id| !kept.contains(id.as_str())).collect()
+}
+
+/// Returns the time at which each backup of a closed preview ends at the latest, by its id. The first pruning after a
+/// later backup removes it.
+pub fn expiries<'a>(state: &State, all: &'a [StoredBackup]) -> BTreeMap<&'a str, Timestamp> {
+    let ends: BTreeMap<Life<'_>, Timestamp> = histories(all)
+        .into_iter()
+        .filter_map(|(life, history)| Some((life, end_of(state, life, &history)?)))
+        .collect();
+    let expiry = |backup: &StoredBackup| {
+        let own: Option<Vec<Timestamp>> =
+            backup.subjects.iter().map(|life| ends.get(&life).copied()).collect();
+        own?.into_iter().max()
+    };
+    all.iter().filter_map(|backup| Some((backup.id.as_str(), expiry(backup)?))).collect()
+}
+
+fn histories(all: &[StoredBackup]) -> BTreeMap<Life<'_>, Vec<&StoredBackup>> {
+    let mut histories: BTreeMap<_, Vec<&StoredBackup>> = BTreeMap::new();
+    for backup in all {
+        backup.subjects.iter().for_each(|life| histories.entry(life).or_default().push(backup));
+    }
+    histories
+}
+
+/// Returns the time at which a history ends. `None` unless it is that of a deleted volume of a preview.
+fn end_of(state: &State, (subject, origin): Life<'_>, history: &[&StoredBackup]) -> Option<Timestamp> {
+    let exists = state.volumes().get(subject.volume()?).is_some_and(|volume| volume.created_at.0 == *origin);
+    let last = history.last().filter(|last| last.details.is_of_preview && !exists)?;
+    Some(last.at + PREVIEWS_KEPT_FOR)
 }
 
 fn kept_of<'a>(history: &[&'a StoredBackup]) -> Vec<&'a StoredBackup> {
@@ -132,6 +160,8 @@ mod tests {
             all[0].details.is_of_preview = is_of_preview;
             all[1].subjects = [(BackupSubject::State, 1)].into();
             assert_eq!(kept(&all).len(), expected, "{is_of_preview} after {days} days");
+            let shown = Vec::from_iter(expiries(&State::default(), &all));
+            assert_eq!(shown, Vec::from_iter(is_of_preview.then_some(("0", Timestamp(7 * DAY.0)))));
         }
     }
 

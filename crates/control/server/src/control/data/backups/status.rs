@@ -40,9 +40,10 @@ impl Control {
                 .divide(self.backups.cluster, &destination.lineage),
             None => Default::default(),
         };
-        let shown = |all: &[StoredBackup]| {
-            all.iter().filter(|backup| backup.subjects.keys().all(is_meant)).map(Into::into).collect()
-        };
+        let is_shown = |backup: &&StoredBackup| backup.subjects.keys().all(is_meant);
+        let shown = |all: &[StoredBackup]| all.iter().filter(is_shown).map(Into::into).collect();
+        let expiries = data_planner::expiries(state, &own);
+        let expiry = |backup: &StoredBackup| Some((backup.id.clone(), expiries.get(backup.id.as_str())?.0));
         let volumes = state.volumes().iter().map(|it| BackupSubject::Volume(it.key.clone()));
         // The record of an image outlasts its last service for a moment.
         let recorded = backups
@@ -64,6 +65,7 @@ impl Control {
             foreign_backups: shown(&foreign),
             items: subjects.iter().map(|subject| self.item(&view, subject)).collect(),
             backups: shown(&own),
+            expires_at_unix_ms: own.iter().filter(is_shown).filter_map(expiry).collect(),
         })
     }
 

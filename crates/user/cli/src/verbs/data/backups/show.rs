@@ -36,6 +36,9 @@ struct Backup {
     at: Time,
     size_bytes: u64,
     content: Vec<String>,
+    /// Only for closed previews.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Time>,
 }
 
 pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> Result<(), Failure> {
@@ -104,12 +107,17 @@ pub(super) async fn list(
     }
     let view = |it: v1::StoredBackup| {
         let content = it.subjects.keys().map(|subject| label(subject)).collect();
-        Backup { id: it.id, at: Time(Timestamp(it.at_unix_ms)), size_bytes: it.bytes, content }
+        let expires_at = answer.expires_at_unix_ms.get(&it.id).map(|at| Time(Timestamp(*at)));
+        Backup { id: it.id, at: Time(Timestamp(it.at_unix_ms)), size_bytes: it.bytes, content, expires_at }
     };
     let clock = Clock::at(clock::now());
     options.print(options.list(
         all.into_iter().map(view).collect(),
         &["ID", "TIME", "SIZE", "CONTENT"],
-        |it| vec![format!("{:.8}", it.id), clock.time(it.at.0), size(it.size_bytes), it.content.join(",")],
+        |it| {
+            let end = it.expires_at.map(|at| format!(" (closed preview, expires {})", clock.time(at.0)));
+            let content = it.content.join(",") + &end.unwrap_or_default();
+            vec![format!("{:.8}", it.id), clock.time(it.at.0), size(it.size_bytes), content]
+        },
     )?)
 }
