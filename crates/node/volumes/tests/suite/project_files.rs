@@ -184,7 +184,7 @@ fn fetch_does_not_let_other_versions_replace_data() {
 #[test]
 fn data_folder_takes_all_changes_or_none() {
     for script in [
-        "up a=1 b=1; write own=w; up a=2 c=2; has a=2 c=2 own=w",
+        "up a=1 b=1; up a=2 c=2; has a=2 c=2",
         "up a=1 b=1 c=1; write a=w; up a=2 b=2 d=2 -> !a !b !c !d; has a=w b=1 c=1",
         "up a=1 b=1; write a=w; up b=2 -> !a !b; has a=w b=1",
         // A restart and a further edit do not get around it.
@@ -219,6 +219,22 @@ fn conflict_in_data_withholds_neither_code_nor_other_data() {
         "up a=1 dist/a=1 up/a=1; write up/a=w; up a=1 dist/a=2 up/a=2 -> !up/a; has a=1 dist/a=2 up/a=w",
     );
     check("d/a d/b", "up a=1 d/.keep= d/a=1; write d/a=w; up a=2 d/.keep= d/a=2 d/b=2 -> !d/a !d/b");
+}
+
+#[test]
+fn other_state_is_not_merged_with_the_files_of_containers() {
+    for script in [
+        "up a=1 b=1; write own=w; up a=2 c=2 -> !a !b !c; has a=1 b=1 own=w",
+        "up a=1 b=1; write own=w; up a=1 c=2 -> !b !c; has a=1 b=1 own=w",
+        "for-data; up a=1; write own=w; up a=2 c=2 -> !a !c; has a=1 own=w",
+        // These are edits.
+        "up a=1; write log=w; up a=2 c=2; has a=2 c=2 log=w",
+        "up a=1 b=1; write log=w; up a=2 b=2; up a=2 b=2 c=2; up a=2; has a=2 log=w",
+        "up a.py=1 d/a=1 e/a=1; write e/own=w; up a.py=1 d/b=2 e/a=2; has a.py=1 d/b=2 e/a=2 e/own=w",
+    ] {
+        check(".", script);
+    }
+    check("dist", "up a=1 dist/1.js=1; write dist/log=w; up a=1 dist/2.js=2; has a=1 dist/2.js=2 dist/log=w");
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! A unit is a largest folder without code, or else one file with its journals. Code is what Git tracks. Without Git, the
 //! names of the files decide, unless the volume is meant for data or the deploy brings back files that were saved from it.
 //!
-//! A unit takes no changes after a conflict in one of its files, or if it is a copy of the volume's that lacks some files.
+//! A unit takes no changes after a conflict in one of its files, if it is a copy of the volume's that lacks some files, or
+//! if the deploy replaces a state to which containers have added files.
 //! The record then keeps the earlier versions, so that the next deploy with other files is judged as a whole again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,7 @@ impl Deploy<'_> {
         let lacking = self.lacking_files(merge, &unit_of, list)?;
         let units = |paths: &[PathBuf]| BTreeSet::from_iter(paths.iter().map(|path| unit_of(path)));
         let withheld = &units(&conflicts) | &(&units(&lacking) & &units(&changed));
+        let withheld = &withheld | &self.replaced_units(&changed, &unit_of, list)?;
         merge.skipped.not_removed.extend(lacking);
         if withheld.is_empty() {
             return Ok(());
@@ -81,7 +83,7 @@ impl Deploy<'_> {
             && !self.files.is_for_data
             && !merge.cases.iter().any(is_put_back);
         let is_code = |path: &&PathBuf| match names_decide {
-            true => path.extension().is_some_and(|found| CODE_EXTENSIONS.iter().any(|known| found == *known)),
+            true => has_name_of_code(path),
             false => self.files.origin(path) == Some(Origin::Tracked),
         };
         let files = self.offered.iter().filter(is_content).map(|(path, _)| path);
@@ -101,6 +103,36 @@ impl Deploy<'_> {
             false => self.before.origins.get(path) != Some(&Origin::Tracked),
         };
         is_untracked && path.starts_with(self.files.path) && path.iter().all(|name| name != "__pycache__")
+    }
+
+    /// Returns the units with files of containers that get another state: at least two of an addition, a change and a
+    /// removal. Builds have such changes too, so units with changed code are exempt.
+    fn replaced_units(
+        &self,
+        changed: &[PathBuf],
+        unit_of: UnitOf<'_>,
+        list: List<'_>,
+    ) -> io::Result<BTreeSet<PathBuf>> {
+        let Record { items, fetched, .. } = &self.before;
+        let mut kinds: BTreeMap<PathBuf, BTreeSet<[bool; 2]>> = BTreeMap::new();
+        for path in changed.iter().filter(|path| !fetched.contains_key(*path)) {
+            let exists = [items, self.offered]
+                .map(|files| files.get_key_value(path).is_some_and(|file| is_content(&file)));
+            if exists.contains(&true) {
+                kinds.entry(unit_of(path)).or_default().insert(exists);
+            }
+        }
+        // Without a removal, it may as well be one new and one edited file of a configuration.
+        kinds
+            .retain(|_, found| found.len() > 1 && (self.files.is_for_data || found.contains(&[true, false])));
+        for path in changed.iter().filter(|path| has_name_of_code(path)) {
+            kinds.remove(&unit_of(path));
+        }
+        let mut added = if kinds.is_empty() { Vec::new() } else { list()? };
+        added.retain(|path| {
+            self.is_data(path) && !self.offered.contains_key(path) && !items.contains_key(path)
+        });
+        Ok(added.iter().map(|path| unit_of(path)).filter(|unit| kinds.contains_key(unit)).collect())
     }
 
     /// Returns the files of containers that the deploy lacks, in the units that are evidently copies of the volume's.
@@ -130,6 +162,10 @@ impl Deploy<'_> {
         paths.sort();
         Ok(paths)
     }
+}
+
+fn has_name_of_code(path: &Path) -> bool {
+    path.extension().is_some_and(|found| CODE_EXTENSIONS.iter().any(|known| found == *known))
 }
 
 fn take_back<T: Clone>(
