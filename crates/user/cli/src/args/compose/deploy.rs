@@ -23,7 +23,10 @@ The exit codes are those of `wharf apply --wait`. Without -d, the command then f
 until all containers have ended. Ctrl-C ends that, and the services continue to run.
 
 `wharf up` builds all images, and waits until the replicas are ready. Like Docker, `wharf compose up` builds only \
-missing images, runs ended scripts again, and waits only for the start of a new service.")
+missing images, runs ended scripts again, and waits only for the start of a new service.
+
+Unlike Docker, both keep waiting for a service that crashes, until it is ready or has missed its \
+deadline (by default 5m). --wait-timeout shortens that.")
 )]
 #[group(id = "up_options")]
 pub struct Up {
