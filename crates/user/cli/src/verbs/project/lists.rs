@@ -45,6 +45,14 @@ pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, 
     project.check_names(&targets).await?;
     let states = [args.status, args.filter].concat();
     let mut listed = named_containers(&project, &targets);
+    if states.is_empty() && !args.objects.all_namespaces {
+        let unreported = listed.iter().filter(|container| container.state == State::Dead);
+        for name in BTreeSet::from_iter(unreported.map(slot_name)) {
+            eprint(&format!(
+                "note: {name} may be running, but its node does not report it; --all lists it\n"
+            ));
+        }
+    }
     listed.retain(|container| match states.is_empty() {
         true => {
             args.objects.all_namespaces
