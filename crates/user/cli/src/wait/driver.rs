@@ -15,6 +15,10 @@ use client::{
 };
 use tokio::time::{Instant, timeout_at};
 
+use super::{
+    WaitTarget,
+    exits::{EVENT_LIMIT, ExitReporter},
+};
 use crate::{
     exit::{Code, Failure},
     output::{eprint, progress::Progress},
@@ -27,6 +31,8 @@ pub struct Driver {
     pub ended: BTreeMap<String, Outcome>,
     /// The time until the deadline, as of the last news.
     pub left: Duration,
+    /// The services whose exits and failures [`Driver::watch`] explains with their last log lines.
+    pub explained: Vec<WaitTarget>,
     timeout: Duration,
     began: Instant,
     next_tick: Instant,
@@ -41,6 +47,7 @@ impl Driver {
             progress,
             ended,
             left: timeout,
+            explained: Vec::new(),
             timeout,
             began,
             next_tick: began,
@@ -153,15 +160,27 @@ impl Driver {
         overdue: &str,
         mut judge: impl AsyncFnMut(&mut Client, &ClusterStatus) -> Result<Vec<Verdict>, client::Error>,
     ) -> Result<Code, Failure> {
+        let query = if self.explained.is_empty() { query } else { query.with_events(EVENT_LIMIT) };
+        let mut exits = ExitReporter::default();
         let (mut watch, mut last) = (StatusWatch::after_change(client, &query), None);
         while self.next_round() {
             last = self.news(watch.next()).await.transpose()?.or(last);
+            if let Some(answer) = &last {
+                exits.report(client, &self.explained, answer, &mut self.progress).await;
+            }
             let verdicts = match &last {
                 Some(answer) if !self.left.is_zero() => judge(client, answer).await?,
                 Some(_) | None => Vec::new(),
             };
             for (index, name) in names.iter().enumerate() {
                 self.update(name, verdicts.get(index).cloned(), || overdue.to_owned());
+            }
+        }
+        for key in self.explained.iter().map(WaitTarget::service) {
+            if self.ended.get(&key.to_string()) != Some(&Outcome::Done)
+                && let Some(found) = last.as_ref().and_then(|answer| answer.service(key))
+            {
+                exits.explain_revision(client, found, found.service.revision, &mut self.progress).await;
             }
         }
         Ok(self.worst())

@@ -120,17 +120,28 @@ impl ExitReporter {
                 let text = with_log_lines(&format!("{key}: {heading}"), lines, &mut Vec::new());
                 // The lines are part of the error, which `--quiet` does not omit.
                 if is_quiet() { report(&format!("{text}\n")) } else { progress.note(&text) }
-            } else if !found.service.spec.is_job()
-                && let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
-                && !lines.is_empty()
-            {
-                progress.note(&with_log_lines(
-                    &format!("revision {to} of {key}"),
-                    Ok(lines.clone()),
-                    &mut Vec::new(),
-                ));
-                note_hint(&lines, found, progress);
+            } else if !found.service.spec.is_job() {
+                self.explain_revision(client, found, to, progress).await;
             }
+        }
+    }
+
+    /// Prints the last log lines of a revision, unless exits of its service were reported.
+    pub(super) async fn explain_revision(
+        &self,
+        client: &mut Client,
+        found: &ServiceView,
+        revision: RevisionNumber,
+        progress: &mut Progress,
+    ) {
+        let key = &found.service.key;
+        if !self.services.contains_key(key)
+            && let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(revision)).await
+            && !lines.is_empty()
+        {
+            let heading = format!("revision {revision} of {key}");
+            progress.note(&with_log_lines(&heading, Ok(lines.clone()), &mut Vec::new()));
+            note_hint(&lines, found, progress);
         }
     }
 

@@ -354,6 +354,10 @@ impl<'a> Containers<'a> {
         let (query, names) = (StatusQuery::named(keys()), Vec::from_iter(keys().map(ToString::to_string)));
         let overdue = "not finished within the timeout; the change continues";
         let mut driver = Driver::new(Progress::new(), self.time_left());
+        let awaited = goals
+            .iter()
+            .filter(|(goal, _)| matches!(goal, Goal::Ready | Goal::ReadyIn(_) | Goal::ReadyUnlessUnhealthy));
+        driver.explained = awaited.map(|(_, key)| WaitTarget::Available { service: key.clone() }).collect();
         let judge = async |_: &mut Client, answer: &client::status::ClusterStatus| {
             Ok(goals.iter().map(|(goal, key)| evaluate(*goal, answer.service(key), &answer.nodes)).collect())
         };
