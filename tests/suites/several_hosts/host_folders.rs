@@ -42,6 +42,7 @@ fn the_folders_have_one_owner_and_stay_on_their_host() {
     other.ok(&format!("{SETTING}; mkdir /srv/job; cp -r /srv/shop /srv/job"));
     let from_job = "cd /srv/job/shop; wharf up -d; wharf exec app -- cat /data/a";
     other.says(from_job, 0, &["/srv/shop on node host-2", "two\n"]);
+    other.says("cd /srv/job/shop; wharf compose restart --deploy", 0, &["/srv/shop on node host-2"]);
     assert_eq!(home.ok("wharf rollout history app | grep -c box:1"), "1\n");
     home.says("wharf down; wharf up -d -n staging", 1, &["belongs to namespace shop"]);
     other.says(
@@ -111,6 +112,7 @@ fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
     );
 
     project.says(&format!("wharf up -d; wharf volume convert {VOLUME}"), 0, &["stale from now on"]);
+    project.says("wharf compose stop; wharf compose start", 0, &["/srv/shop/data is stale"]);
     project.says("wharf up -d; wharf exec app -- busybox rm /data/c", 0, &["/srv/shop/data is stale"]);
     assert_eq!(
         project.ok("wharf up -d --move-data >&2; wharf exec app -- busybox touch /data/d; ls data"),

@@ -50,6 +50,7 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
     };
     if matches!(verb, Lifecycle::Stop { .. } | Lifecycle::Pause { .. }) {
         containers.note_folders(&chosen);
+        containers.warn_of_stale_folders(&chosen).await;
     }
     // These spellings are wharf's own, and so are their exit codes.
     let has_own_codes = matches!(

@@ -122,12 +122,7 @@ fn accept(choice: Choice, project: &Translation, deployed: &Deployed) -> Result<
             Ok(home)
         }
         Choice::Elsewhere(home) => {
-            note(format!(
-                "the services mount the files in {} on node {}, not those of this folder; after a move of the \
-                 project, run `wharf down` and `wharf up --take-over`",
-                home.folder.display(),
-                home.node
-            ));
+            note_other_folder(&home);
             Ok(home)
         }
         Choice::Gone(home) => {
@@ -142,6 +137,25 @@ fn accept(choice: Choice, project: &Translation, deployed: &Deployed) -> Result<
         .because("this machine is no node of the cluster")
         .help("run the first `wharf up` in the project's folder on a host; or write `folders: cluster` to send the files")),
     }
+}
+
+/// Says that the local files are not the mounted ones, for commands that deploy nothing.
+pub async fn note_if_elsewhere(client: &mut Client, projects: &[Translation]) -> Result<(), Failure> {
+    for project in projects.iter().filter(|project| !project.own_folders.is_empty()) {
+        let deployed = Deployed::read(client, projects).await?;
+        if let Choice::Elsewhere(home) = choose(client, project, &deployed, false).await? {
+            note_other_folder(&home);
+        }
+    }
+    Ok(())
+}
+
+fn note_other_folder(Home { node, folder }: &Home) {
+    let folder = one_line(&folder.to_string_lossy());
+    eprint(&format!(
+        "note: the services mount the files in {folder} on node {node}, not those of this folder; after a move of the \
+        project, run `wharf down` and `wharf up --take-over`\n"
+    ));
 }
 
 /// Lists the grants for the exclusive folders of the active services.

@@ -13,6 +13,7 @@ use client::{
     levels::{server_level, unsupported},
     query::{self, StatusQuery},
     status::{ReplicaView, ServiceView},
+    volumes,
     wait::{
         Outcome,
         instructions::{Goal, evaluate},
@@ -128,6 +129,27 @@ impl<'a> Containers<'a> {
             BTreeSet::from_iter(written.filter(|(_, name)| compose::is_folder_volume(name)))
         {
             eprint(&format!("note: {}\n", folder_data(namespace, volume)));
+        }
+    }
+
+    /// Warns of the written folders of hosts whose data is in a volume now. A failed request must not prevent a stop.
+    pub(super) async fn warn_of_stale_folders(&mut self, chosen: &Keys) {
+        let services = chosen.iter().filter_map(|key| self.all.get(key)).map(|found| &found.service);
+        let folders = BTreeSet::from_iter(services.flat_map(|service| {
+            let written = service.spec.template.host_folders().filter(|folder| !folder.read_only);
+            written.map(move |folder| (&service.key.namespace, folder.volume, folder.path))
+        }));
+        for (namespace, name, path) in folders {
+            let Ok(listing) = volumes::list_again(self.client, Some(namespace)).await else { return };
+            if listing
+                .volumes
+                .iter()
+                .any(|found| found.volume.key.name == *name && !found.volume.is_host_folder())
+            {
+                warn_of(&[format!(
+                    "{path} is stale: `wharf volume cp {namespace}/{name} . FOLDER` fetches the present data"
+                )]);
+            }
         }
     }
 

@@ -18,6 +18,7 @@ use crate::{
     output::{eprint, report},
     verbs::{
         confirm::{agrees, is_asked},
+        deploy::apply::home,
         project::{
             Mode, Project,
             mounted::Changes,
@@ -42,8 +43,11 @@ pub(super) async fn deploy_if_wanted(
     let mut changed = Keys::from_iter(changes.services());
     if deploy {
         // Invalid files and refusals must not pass for an absence of changes.
-        manifests::read_project_for(&project.global, &project.files, verb.targets())?;
+        let input = manifests::read_project_for(&project.global, &project.files, verb.targets())?;
         changed.extend(changes.unknown);
+        if changed.is_empty() {
+            home::note_if_elsewhere(&mut project.client, &input.projects).await?;
+        }
     } else {
         changes.warn();
     }
