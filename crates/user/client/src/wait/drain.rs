@@ -2,7 +2,7 @@
 
 use model::{Attempt, Mode, Scheduling, WaitingOn};
 
-use super::{Outcome, Step, Verdict};
+use super::{Outcome, Step, Verdict, rollouts::conversion_advice};
 use crate::{
     Client, Error,
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView, Waiting},
@@ -61,11 +61,14 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> Verdict {
         return Verdict::Open(Step { headline, detail }, None);
     }
     let names: Vec<String> = staying.iter().map(|shown| shown.volume.key.to_string()).collect();
-    let text = match names.first() {
+    let names = names.join(", ");
+    let text = match staying.first().map(|shown| (&shown.volume.key, shown.volume.is_host_folder())) {
         None => "is drained".to_owned(),
-        Some(first) => format!(
-            "is drained, but still has the data of {}; `wharf volume move {first}` moves a volume",
-            names.join(", ")
+        Some((first, true)) => format!(
+            "is drained, but still has the data of {names}; `wharf volume convert {first}` lets that folder move"
+        ),
+        Some((first, false)) => format!(
+            "is drained, but still has the data of {names}; `wharf volume move {first}` moves a volume"
         ),
     };
     Verdict::Ended(Outcome::Done, text)
@@ -104,7 +107,8 @@ fn without_a_node(found: &ServiceView) -> Option<String> {
         }
         let WaitingOn::Placement { reason, .. } = on else { return None };
         if !reason.volumes.is_empty() && reason.cordoned > 0 {
-            return Some(format!("{key}: {text}; --move-volumes moves all but the folders of the host"));
+            let advice = conversion_advice(reason);
+            return Some(format!("{key}: {text}{advice}; --move-volumes moves all but the folders of the host"));
         }
         let advice = "; it stays until you add a node; `wharf node drain --deadline` stops it without a replacement, \
                       which can cost a quorum";

@@ -235,7 +235,19 @@ fn could_stop_first(found: &ServiceView, slot: Slot) -> bool {
 /// Returns the doubt about a replica that no node can run.
 pub fn unplaceable(reason: &Unplaceable) -> Doubt {
     let patience = if reason.not_ready > 0 { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
-    Doubt { patience, outcome: Outcome::Unplaceable, text: format!("cannot be scheduled: {reason}") }
+    let text = format!("cannot be scheduled: {reason}{}", conversion_advice(reason));
+    Doubt { patience, outcome: Outcome::Unplaceable, text }
+}
+
+/// Continues the advice to move a volume away from a cordoned node, which is refused for a folder of the host. A converted
+/// folder has the same name.
+pub(super) fn conversion_advice(reason: &Unplaceable) -> String {
+    let mut names = reason.volumes.iter().map(|bound| &bound.volume);
+    let folder =
+        names.find(|name| reason.cordoned > 0 && name.split('/').any(|part| part.starts_with("host--")));
+    folder
+        .map(|name| format!("; a folder of the host needs `wharf volume convert {name}` first"))
+        .unwrap_or_default()
 }
 
 /// Returns the doubt about a service that waits for another one, if that has failed according to `results`.

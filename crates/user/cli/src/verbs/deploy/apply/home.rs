@@ -33,9 +33,10 @@ pub(super) async fn settle(
             }
             false => {
                 let choice = choose(client, project, deployed, input.may_take_over).await?;
+                let option = if matches!(choice, Choice::Here(_)) { "" } else { " --take-over" };
                 let home = accept(choice, project, deployed)?;
                 refuse_earlier_volumes(project, deployed, &home)?;
-                warnings.extend(stale_folders(project, deployed, &home));
+                warnings.extend(stale_folders(project, deployed, &home, option));
                 (Some(home.folder), Some(home.node))
             }
         };
@@ -122,7 +123,7 @@ fn accept(choice: Choice, project: &Translation, deployed: &Deployed) -> Result<
             Ok(home)
         }
         Choice::Elsewhere(home) => {
-            note_other_folder(&home);
+            note_other_folder(project, deployed, &home);
             Ok(home)
         }
         Choice::Gone(home) => {
@@ -144,17 +145,22 @@ pub async fn note_if_elsewhere(client: &mut Client, projects: &[Translation]) ->
     for project in projects.iter().filter(|project| !project.own_folders.is_empty()) {
         let deployed = Deployed::read(client, projects).await?;
         if let Choice::Elsewhere(home) = choose(client, project, &deployed, false).await? {
-            note_other_folder(&home);
+            note_other_folder(project, &deployed, &home);
         }
     }
     Ok(())
 }
 
-fn note_other_folder(Home { node, folder }: &Home) {
-    let folder = one_line(&folder.to_string_lossy());
+fn note_other_folder(project: &Translation, deployed: &Deployed, home: &Home) {
+    // The node of a converted volume need not have the folder.
+    if volumes_at(project, deployed, home).map(|(_, found)| found.volume.is_host_folder()).max()
+        == Some(false)
+    {
+        return;
+    }
+    let (folder, node) = (one_line(&home.folder.to_string_lossy()), &home.node);
     eprint(&format!(
-        "note: the services mount the files in {folder} on node {node}, not those of this folder; after a move of the \
-        project, run `wharf down` and `wharf up --take-over`\n"
+        "note: the services mount the files in {folder} on node {node}, not those of this folder\n"
     ));
 }
 
@@ -182,14 +188,16 @@ pub fn volumes_at<'a>(
     })
 }
 
+/// `option` is the one that the advised command needs besides `--move-data`.
 fn stale_folders<'a>(
     project: &'a Translation,
     deployed: &'a Deployed,
     home: &Home,
+    option: &'a str,
 ) -> impl Iterator<Item = String> {
-    volumes_at(project, deployed, home).filter(|(_, found)| !found.volume.is_host_folder()).map(|(path, found)| {
+    volumes_at(project, deployed, home).filter(|(_, found)| !found.volume.is_host_folder()).map(move |(path, found)| {
         format!(
-            "{path} is stale: its services use the volume {}; `wharf up --move-data` on the host puts that into the folder",
+            "{path} is stale: its services use the volume {}; `wharf up --move-data{option}` on the host puts that into the folder",
             found.volume.key
         )
     })
