@@ -81,7 +81,10 @@ fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
     project.ok(SETTING);
     project.says("wharf up -d --change-mounts", 1, &["in the volume shop/dir--data", "--move-data"]);
     project.says(&format!("{}; wharf up -d --move-data", mock("tar", "busybox")), 1, &["needs GNU tar"]);
+    project.says("wharf up -d --move-data --dry-run", 0, &["would delete service shop/app"]);
+    project.ok("mkdir -p .wharf-move-shop.dir--data/files");
     project.ok("wharf exec app -- cat /data/a; wharf up -d --move-data");
+    project.ok("test ! -e .wharf-move-shop.dir--data");
     assert_eq!(
         project.ok("cat data/a app.conf data.before-1/a; stat -c '%u:%g %a' data"),
         "two\ntwo\none\n70:71 700\n"

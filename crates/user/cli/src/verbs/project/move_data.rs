@@ -23,9 +23,10 @@ use model::{ServiceKey, Volume, VolumeKey, volume_names::of_host_path};
 
 use super::{Mode, down, up};
 use crate::{
-    exit::{Failure, OrFail as _},
+    exit::{Code, Failure, OrFail as _},
     manifests::Input,
     output::say,
+    signals::with_cleanup,
     verbs::{
         data::volume::{Data, files, remove_volume},
         deploy::apply::{Deployed, Ownership, home, local_data::shown},
@@ -51,12 +52,6 @@ pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> R
         return Ok(());
     }
     input.moved_volumes = moves.iter().map(|one| one.from.volume.key.name.clone()).collect();
-    if mode == Mode::DryRun {
-        moves.iter().for_each(|one| {
-            say(format_args!("would put volume {} into {}", one.from.volume.key, shown(&one.to)))
-        });
-        return Ok(());
-    }
     let services = deployed.services.iter().map(|found| &found.service);
     let users =
         services.filter(|it| input.moved_volumes.iter().any(|name| it.spec.template.mounts_volume(name)));
@@ -67,15 +62,32 @@ pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> R
         ))
         .help(format!("select its profile, or run `wharf delete {other}` first")));
     }
-    up::rehearse(client, input, &Ownership::default()).await?;
-    // Their earlier revisions go too, which would start with new and empty volumes.
-    down::delete_services(client, &project.namespace, &users).await?;
-    for one in moves {
-        let help = "the volume still has its data; repeat the command, or deploy without `folders: host`";
-        one.execute(client).await.map_err(|failure| failure.help(help))?;
-        remove_volume(client, one.from, Data::KeepForADay).await?;
+    if mode == Mode::DryRun {
+        for key in &users {
+            say(format_args!("would delete service {key} with its history, and create it after the move"));
+        }
+        for one in &moves {
+            say(format_args!("would put volume {} into {}", one.from.volume.key, shown(&one.to)));
+        }
+        return Ok(());
     }
-    Ok(())
+    up::rehearse(client, input, &Ownership::default()).await?;
+    let work = async {
+        // Their earlier revisions go too, which would start with new and empty volumes.
+        down::delete_services(client, &project.namespace, &users).await?;
+        for one in &moves {
+            one.execute(client).await?;
+            remove_volume(client, one.from, Data::KeepForADay).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let interrupted = || Err(Failure::new("interrupted").code(Code::Interrupted));
+    with_cleanup(work).await?.unwrap_or_else(interrupted).map_err(|failure| {
+        failure.help(
+            "the services that use these volumes are down, and no data is lost. Repeat the command to bring them \
+             back. Until the first volume is deleted, a deploy without `folders: host` does that too",
+        )
+    })
 }
 
 /// Returns the moves, outer folders first, unless one of them is known to fail.
@@ -178,8 +190,16 @@ impl Move<'_> {
         let (key, to) = (&self.from.volume.key, &self.to);
         let parent = to.parent().unwrap_or(to);
         fs::create_dir_all(parent).or_cannot("create", parent)?;
-        let draft =
-            tempfile::Builder::new().prefix(".wharf-move-").tempdir_in(parent).or_cannot("write", parent)?;
+        let name = format!(".wharf-move-{}.{}", key.namespace, key.name);
+        // A command that was killed has left its draft.
+        if parent.join(&name).exists() {
+            fs::remove_dir_all(parent.join(&name)).or_cannot("write", parent)?;
+        }
+        let draft = tempfile::Builder::new()
+            .prefix(&name)
+            .rand_bytes(0)
+            .tempdir_in(parent)
+            .or_cannot("write", parent)?;
         let unpacked = draft.path().join("files");
         fs::create_dir(&unpacked).or_cannot("write", parent)?;
         unpack(client, key, &unpacked).await?;
