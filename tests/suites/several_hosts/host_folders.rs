@@ -81,6 +81,8 @@ fn volumes_and_backups_go_into_the_folder_and_its_earlier_files_stay() {
     project.ok(SETTING);
     project.says("wharf up -d --change-mounts", 1, &["in the volume shop/dir--data", "--move-data"]);
     project.says(&format!("{}; wharf up -d --move-data", mock("tar", "busybox")), 1, &["needs GNU tar"]);
+    project.says("touch -d '1 hour' data/a; wharf up -d --move-data", 1, &["local version of ./data/a"]);
+    project.ok("touch -d '1 hour ago' data/a");
     project.says("wharf up -d --move-data --dry-run", 0, &["would delete service shop/app"]);
     project.ok("mkdir -p .wharf-move-shop.dir--data/files");
     project.ok("wharf exec app -- cat /data/a; wharf up -d --move-data");

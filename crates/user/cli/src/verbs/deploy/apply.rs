@@ -1,6 +1,6 @@
 //! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`deploy`].
 
-mod checkouts;
+pub mod checkouts;
 mod commits;
 pub mod deployed;
 mod earlier_routes;

@@ -3,6 +3,8 @@
 //! Invariant: a volume is deleted only after its files are durable in the folder, and deploys are refused until then. So
 //! the command can be repeated after any interruption. The earlier files of a folder are renamed, and never merged.
 
+mod edits;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -25,9 +27,10 @@ use super::{Mode, down, up};
 use crate::{
     exit::{Code, Failure, OrFail as _},
     manifests::Input,
-    output::say,
+    output::{say, warn_of},
     signals::with_cleanup,
     verbs::{
+        confirm::agrees,
         data::volume::{Data, files, remove_volume},
         deploy::apply::{Deployed, Ownership, home, local_data::shown},
     },
@@ -62,6 +65,13 @@ pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> R
         ))
         .help(format!("select its profile, or run `wharf delete {other}` first")));
     }
+    let mut edited = Vec::new();
+    for one in &moves {
+        edited.extend(edits::find(client, one).await?);
+    }
+    warn_of(&Vec::from_iter(
+        edited.iter().map(|path| format!("the move takes back the local version of {}", shown(path))),
+    ));
     if mode == Mode::DryRun {
         for key in &users {
             say(format_args!("would delete service {key} with its history, and create it after the move"));
@@ -70,6 +80,10 @@ pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> R
             say(format_args!("would put volume {} into {}", one.from.volume.key, shown(&one.to)));
         }
         return Ok(());
+    }
+    if !(edited.is_empty() || input.consent.yes || agrees("Use the files of the volumes instead?")?) {
+        return Err(Failure::new("local edits are not in the volumes; nothing was changed")
+            .help("add --yes, and then copy the edited files back from their earlier place, whose name gets `.before-N`"));
     }
     up::rehearse(client, input, &Ownership::default()).await?;
     let work = async {

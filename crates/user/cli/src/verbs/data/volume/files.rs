@@ -29,19 +29,28 @@ pub enum Source {
     Backup(v1::BackupChoice),
 }
 
-pub async fn list(
+/// Returns the files and folders directly below a path.
+pub async fn entries(
     client: &mut Client,
     from: Files<'_>,
     path: &str,
-    options: &ListOptions,
-) -> Result<(), Failure> {
+) -> Result<Vec<v1::volume_files::File>, Failure> {
     let part = v1::VolumePart { path: normalized(path), only_list: true, fetch_age_ms: None };
     let mut answer = read(client, from, part).await?;
     let mut bytes = Vec::new();
     while let Some(message) = answer.message().await? {
         bytes.extend(message.chunk);
     }
-    let mut files = v1::VolumeFiles::decode(&bytes[..]).or_fail("the list of the node is invalid")?.files;
+    Ok(v1::VolumeFiles::decode(&bytes[..]).or_fail("the list of the node is invalid")?.files)
+}
+
+pub async fn list(
+    client: &mut Client,
+    from: Files<'_>,
+    path: &str,
+    options: &ListOptions,
+) -> Result<(), Failure> {
+    let mut files = entries(client, from, path).await?;
     files.sort_by(|one, other| one.path.cmp(&other.path));
     let view = |file: &v1::volume_files::File| {
         let at = Timestamp(u64::try_from(file.modified_at_unix_s).unwrap_or(0).saturating_mul(1_000));

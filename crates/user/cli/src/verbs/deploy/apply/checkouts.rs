@@ -66,7 +66,7 @@ fn id_of(folder: &Path) -> Option<Name> {
 }
 
 /// Returns what `git ls-files` finds at a path, relative to it. `None` outside of a repository.
-fn list(path: &Path, options: &[&str]) -> Option<Vec<String>> {
+pub fn list(path: &Path, options: &[&str]) -> Option<Vec<String>> {
     let folder = path.ancestors().find(|folder| folder.is_dir())?;
     let rest = Path::new(".").join(path.strip_prefix(folder).ok()?);
     let output = git(
