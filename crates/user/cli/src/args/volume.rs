@@ -141,6 +141,8 @@ pub enum Volume {
         /// Name of the node for the data. By default, the present one
         #[arg(long, add = completion::nodes())]
         node: Option<String>,
+        #[command(flatten)]
+        consent: crate::args::Consent,
     },
     /// Copy a folder of this host into a volume
     #[command(

@@ -19,8 +19,11 @@ use crate::{
     args::{Global, Volume, target::Target},
     connect::connect,
     exit::{Code, Failure},
-    output::transfer,
-    verbs::confirm::confirm_deletion,
+    output::{transfer, warn_of},
+    verbs::{
+        confirm::{confirm, confirm_deletion, is_asked},
+        deploy::apply::home,
+    },
 };
 pub(crate) use copies::{Data, remove_deleted, remove_volume};
 use show::{show_details, show_list};
@@ -53,8 +56,11 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             }
             archive::back_up(client, &found.volume.key, &file).await?;
         }
-        Volume::Restore { name, file, node } => {
+        Volume::Restore { name, file, node, consent } => {
             let key = restored_key(client, global, &name).await?;
+            if warn_of_project(client, &key).await? && is_asked(consent) {
+                confirm()?;
+            }
             archive::restore(client, &key, &file, node).await?;
         }
         Volume::Import { name, folder, node, replace } => {
@@ -114,6 +120,14 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
     }
     Ok(Code::Done)
+}
+
+/// Warns if the folder of a volume contains its project, which a restore replaces. Returns whether it does.
+pub(super) async fn warn_of_project(client: &mut Client, key: &VolumeKey) -> Result<bool, Failure> {
+    let listing = list_again(client, Some(&key.namespace)).await?;
+    let warning = listing.volume(key).and_then(home::restore_warning);
+    warn_of(warning.as_slice());
+    Ok(warning.is_some())
 }
 
 /// Waits until restored or adopted files are in the exclusive folder of a volume, if it has one.

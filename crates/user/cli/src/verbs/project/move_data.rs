@@ -146,7 +146,8 @@ async fn plan<'a>(
             return Err(Failure::new(format!("{to} is a mount point or contains the project, so it cannot be replaced"))
                 .help(format!(
                     "mount it with `as: volume`; or run `wharf down`, unpack the archive of `wharf volume backup {key} \
-                     FILE` there with tar, and run `wharf volume rm {key}`"
+                     FILE` in a new, empty folder, copy only the data from there, and run `wharf volume rm {key}`. \
+                     The archive also has earlier versions of your own files"
                 )));
         }
         files::await_readable(client, key).await?;

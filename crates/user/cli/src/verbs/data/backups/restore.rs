@@ -20,7 +20,10 @@ use crate::{
         clock::{self, Clock},
         eprint, print, warn_of,
     },
-    verbs::{confirm::confirm, data::volume::await_folder},
+    verbs::{
+        confirm::confirm,
+        data::volume::{await_folder, warn_of_project},
+    },
     wait::{WaitTarget, for_replicas},
 };
 
@@ -43,6 +46,13 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
     };
     let mut plan = client.restore_backups(request.clone()).await?.into_inner();
     print(&text(&plan))?;
+    if matches!(scope, Scope::Volumes(_)) {
+        let subjects: Vec<BackupSubject> =
+            plan.items.iter().filter_map(|item| item.subject.parse().ok()).collect();
+        for key in subjects.iter().filter_map(BackupSubject::volume) {
+            warn_of_project(client, key).await?;
+        }
+    }
     if options.dry_run {
         return Ok(Code::Done);
     } else if !options.yes {

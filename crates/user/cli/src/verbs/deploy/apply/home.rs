@@ -164,6 +164,19 @@ fn note_other_folder(project: &Translation, deployed: &Deployed, home: &Home) {
     ));
 }
 
+/// Returns a warning if a restore into the folder of a volume replaces the project itself.
+pub fn restore_warning(found: &VolumeView) -> Option<String> {
+    let folder = found.volume.exclusive_folder()?;
+    let origin: Origin = serde_json::from_str(found.volume.origin.as_ref()?).ok()?;
+    origin.home?.starts_with(folder).then(|| {
+        format!(
+            "a restore on node {} replaces all of {folder}: the whole project, with its Compose file, .env and .git. \
+             The present files stay for a day, for `wharf volume adopt`",
+            found.node
+        )
+    })
+}
+
 /// Lists the grants for the exclusive folders of the active services.
 fn grants(project: &Translation, home: &Home) -> String {
     let grant = |own: &OwnFolder| {
