@@ -1,5 +1,7 @@
 //! Says which member has all the data of its group, also while none is running, and which one a backup reads.
 
+use std::cmp::Reverse;
+
 use model::{
     ContainerState, Desired, MemberStart, Millis, Replica, Service, Slot, Timestamp, Volume, VolumeKey,
 };
@@ -65,10 +67,11 @@ pub(crate) fn backup_source(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Opt
 /// Returns the slot of the ready primary. In a service without that role, any ready member has all the data.
 fn leading_member(cluster: ReportedCopies<'_>, service: &Service) -> Option<Slot> {
     let has_role = service.spec.template.main.health.primary.is_some();
-    let is_primary =
-        |member: &Replica| cluster.observed.replica(member.id).is_some_and(|seen| seen.is_primary);
-    let candidates = ready_members(cluster, service).filter(|member| !has_role || is_primary(member));
-    Some(candidates.min_by_key(|member| (!is_primary(member), member.slot))?.slot)
+    let primary_since = |member: &Replica| cluster.observed.replica(member.id)?.primary_since();
+    let candidates =
+        ready_members(cluster, service).filter(|member| !has_role || primary_since(member).is_some());
+    // A former primary that was cut off can still claim the role, and lacks the later writes.
+    Some(candidates.min_by_key(|member| (Reverse(primary_since(member)), member.slot))?.slot)
 }
 
 pub(crate) fn ready_primary(cluster: ReportedCopies<'_>, service: &Service) -> Option<Slot> {

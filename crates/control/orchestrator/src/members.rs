@@ -65,7 +65,7 @@ pub(crate) fn outlook(draft: &Draft<'_>) -> Outlook {
         return Outlook::default();
     }
     let mut leaving = [scale::surplus(draft), rollout::all_outdated(draft)].concat();
-    leaving.sort_by_key(SlotReplica::is_primary);
+    leaving.sort_by_key(SlotReplica::primary_since);
     let waiting = leaving.iter().find_map(|member| Some((member.slot, obstacle(draft, member)?)));
     let waiting_on = waiting.map(|(slot, obstacle)| {
         let state = match obstacle {
@@ -130,7 +130,7 @@ fn is_present(replica: &SlotReplica<'_>) -> bool {
 /// Returns the slot of another member that is stopping, or whose turn is earlier: first those of removed slots, then
 /// the other outdated ones, and the primary last.
 fn predecessor(draft: &Draft<'_>, member: &SlotReplica<'_>) -> Option<Slot> {
-    let turn = |one: &SlotReplica<'_>| (draft.wanted.contains(one.slot), one.is_primary());
+    let turn = |one: &SlotReplica<'_>| (draft.wanted.contains(one.slot), one.primary_since());
     let is_due = |other: &SlotReplica<'_>| {
         !draft.wanted.contains(other.slot)
             || other.revision != draft.target && member.revision != draft.target
@@ -153,8 +153,8 @@ fn election_end(draft: &Draft<'_>) -> Option<Timestamp> {
         let revision = draft.state.revision(&draft.service.key, number);
         revision.is_some_and(|it| it.template.main.health.primary.is_some())
     };
-    let is_missing =
-        has_check(draft.target) && running().all(|member| has_check(member.revision) && !member.is_primary());
+    let is_missing = has_check(draft.target)
+        && running().all(|member| has_check(member.revision) && member.primary_since().is_none());
     if !is_missing {
         return None;
     }

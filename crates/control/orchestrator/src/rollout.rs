@@ -49,7 +49,7 @@ const SILENT_TOO_LONG: Millis = Millis::from_secs(30);
 fn stop_outdated(draft: &mut Draft<'_>) {
     let (mut available, is_suspect) = (draft.available(), error_rates::suspicion(draft).is_some());
     let mut outdated = all_outdated(draft);
-    outdated.sort_by_key(SlotReplica::is_primary);
+    outdated.sort_by_key(SlotReplica::primary_since);
     for old in outdated {
         if is_suspect && old.revision != draft.target && old.is_ready() && !old.eviction.needs_replacement() {
             continue;

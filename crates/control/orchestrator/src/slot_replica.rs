@@ -175,9 +175,10 @@ impl<'a> SlotReplica<'a> {
         self.ready_since().is_some()
     }
 
-    /// Whether the replica passes the check for the primary, as far as known.
-    pub(crate) fn is_primary(&self) -> bool {
-        !self.is_node_silent && self.observed.is_some_and(|seen| seen.is_primary)
+    /// Returns since when the replica passes the check for the primary, as far as known. Of several, the latest has the
+    /// role: a predecessor that was cut off can still claim it.
+    pub(crate) fn primary_since(&self) -> Option<Timestamp> {
+        self.observed.filter(|_| !self.is_node_silent)?.primary_since()
     }
 
     /// Returns the time at which the replica will have been, or had been, ready for `min_ready`. `None` while it is
