@@ -148,8 +148,10 @@ fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
     let replaced = draft.wanted_slots().filter_map(|slot| replaced_from(draft, slot));
     let silent = if draft.is_blocked_by_availability { all_outdated(draft) } else { Vec::new() };
     let silent = silent.iter().filter_map(silent_too_long_from);
-    let kept = draft.replicas().filter(|replica| replica.is_kept());
-    let evicted = kept.filter_map(|replica| replica.eviction.changes_at());
+    // A replica that was told to stop on a node that is down holds its slot until it is given up.
+    let evictable =
+        draft.replicas().filter(|it| it.is_kept() || matches!(it.eviction, Eviction::Pending { .. }));
+    let evicted = evictable.filter_map(|replica| replica.eviction.changes_at());
     let held = if holding::is_held_back(draft) { all_outdated(draft) } else { Vec::new() };
     let contested = draft.replicas().filter(|replica| draft.slot(replica.slot).len() > 1);
     let awaited = contested.filter_map(|replica| failback::awaited_until(draft, replica));
