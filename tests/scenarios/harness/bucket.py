@@ -8,11 +8,12 @@ import re
 import subprocess
 import sys
 import threading
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from enum import Enum
 from pathlib import Path
 
-from scenarios.harness.cluster import REPOSITORY, run, wait_for
+from scenarios.harness.cluster import PATIENCE_S, REPOSITORY, expect, run, wait_for
 
 MINIO = "127.0.0.1:9000"
 PROXY = ("192.0.2.2", 9001)
@@ -35,6 +36,8 @@ class Bucket(http.server.ThreadingHTTPServer):
         super().__init__(PROXY, Forwarder)
         # The keys are the addresses of clients.
         self.outages: dict[str, Outage] = {}
+        self.uploads: Counter[str] = Counter()
+        self.upload_begun = threading.Condition()
         user, password = "test-user", "test-password"
         os.environ.pop("AWS_SESSION_TOKEN", None)
         os.environ.update(AWS_ACCESS_KEY_ID=user, AWS_SECRET_ACCESS_KEY=password)
@@ -53,6 +56,14 @@ class Bucket(http.server.ThreadingHTTPServer):
             yield
         finally:
             self.outages = {}
+
+    def await_uploads(self, host: int, count: int) -> None:
+        """Returns as soon as a host has begun that many further uploads."""
+        address = f"10.77.0.1{host}"
+        with self.upload_begun:
+            wanted = self.uploads[address] + count
+            has_begun = self.upload_begun.wait_for(lambda: self.uploads[address] >= wanted, PATIENCE_S)
+        expect(has_begun, f"host-{host} uploads nothing")
 
     def handle_error(self, request, client_address) -> None:
         """Ignores the connections of hosts that have lost power."""
@@ -90,4 +101,10 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(content)
 
-    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward
+    def do_PUT(self) -> None:
+        with self.server.upload_begun:
+            self.server.uploads[self.client_address[0]] += 1
+            self.server.upload_begun.notify_all()
+        self.forward()
+
+    do_GET = do_HEAD = do_POST = do_DELETE = forward

@@ -41,7 +41,7 @@ def expect(condition: object, observed: object) -> None:
         raise Failure(observed)
 
 
-def wait_for(what: str, attempt: Callable):
+def wait_for(what: str, attempt: Callable, patience_s: int = PATIENCE_S):
     """Repeats the attempt until it raises no failure, and returns its result."""
     began = time.monotonic()
     while True:
@@ -49,7 +49,7 @@ def wait_for(what: str, attempt: Callable):
             return attempt()
         except Failure as failure:
             waited = time.monotonic() - began
-            expect(waited < PATIENCE_S, f"waited {PATIENCE_S} s for {what}: {failure}")
+            expect(waited < patience_s, f"waited {patience_s} s for {what}: {failure}")
             time.sleep(min(0.2 + waited / 4, 2))
 
 
@@ -104,9 +104,9 @@ class Cluster:
             self.join(host, role)
         wait_for("the cluster", self.expect_complete)
 
-    def join(self, host: int, role: str) -> None:
+    def join(self, host: int, role: str, *options: str) -> None:
         token = self.wharf("cluster", "token", "create", "--role", role).stdout.strip()
-        run(HOST, "on", host, self.program, "join", "--token", token, server_on(self.hosts[0]))
+        run(HOST, "on", host, self.program, "join", *options, "--token", token, server_on(self.hosts[0]))
         self.start(host, role)
 
     def add(self, host: int) -> None:

@@ -162,6 +162,36 @@ mod needs_backups {
     fn life_of_a_project_with_backups_in_minio_matches_the_model() {
         passes("life", &["--first", "2267", "--sequences", "6"]);
     }
+
+    mod needs_redis {
+        use super::*;
+
+        mod full {
+            use super::*;
+
+            #[test]
+            fn volumes_fail_over_together_after_a_power_loss() {
+                passes("volume-failover", &["--small", "--rounds", "1", "--data", "1"]);
+            }
+        }
+
+        /// One test with all rounds would exceed the limit of an hour.
+        mod needs_wordpress {
+            use super::*;
+
+            #[test]
+            #[ignore = "it takes half an hour, and needs WordPress and MinIO: tests/run long"]
+            fn volumes_fail_over_without_a_person_unless_their_backup_is_old() {
+                passes("volume-failover", &["--rounds", "10"]);
+            }
+
+            #[test]
+            #[ignore = "it takes half an hour, and needs WordPress and MinIO: tests/run long"]
+            fn volumes_fail_over_with_the_default_times_and_stay_in_short_faults() {
+                passes("volume-failover", &["--first", "10", "--rounds", "5", "--hiccups"]);
+            }
+        }
+    }
 }
 
 mod needs_applications {
