@@ -23,7 +23,6 @@ from scenarios.harness.cluster import (
     HOST,
     HOSTS,
     PATIENCE_S,
-    ROLES,
     Cluster,
     Failure,
     enter_private_host,
@@ -234,8 +233,9 @@ class Trial:
 
     def rejoin(self, host: int) -> None:
         run(HOST, "boot", host)
-        for role in ROLES:
-            self.cluster.join(host, role, "--again")
+        run(HOST, "on", host, "rm", "-r", "/var/lib/wharf/server")
+        self.cluster.join(host, "server")
+        self.cluster.join(host, "agent", "--again")
 
     def fetch_upload(self, host: int, key: str) -> None:
         """Takes a lost upload from the copy of the host that has returned."""
