@@ -42,7 +42,7 @@ const OF_DATABASES: [(Bug, &str); 5] = [
 
 /// Seeds that reveal the bugs which few seeds reveal. They are tried first, which saves minutes. If a change of the
 /// simulation makes one useless, the search continues, and the test prints the new one.
-const REVEALING_SEEDS: [(Bug, u64); 20] = [
+const REVEALING_SEEDS: [(Bug, u64); 24] = [
     (Bug::LoseLastSave, 132),
     (Bug::ForgetBreaks, 224),
     (Bug::ReadAlone, 160),
@@ -60,9 +60,13 @@ const REVEALING_SEEDS: [(Bug, u64); 20] = [
     (Bug::IncompleteCopy, 49),
     (Bug::IgnorePolicies, 206),
     (Bug::DropLimits, 383),
-    (Bug::EmptyRestore, 136),
+    (Bug::EmptyRestore, 95),
     (Bug::HideFolder, 372),
-    (Bug::RestartScripts, 97),
+    (Bug::RestartScripts, 143),
+    (Bug::ForgetAtomic, 187),
+    (Bug::ForgetUpload, 41),
+    (Bug::FalseAlarm, 260),
+    (Bug::RepeatRepairs, 110),
 ];
 
 fn concerns_stages(bug: Bug) -> bool {
