@@ -1,5 +1,4 @@
-//! The accepted reasons for which a check does not apply. A campaign counts the runs that need each one, and
-//! fails if they exceed its ceiling.
+//! The accepted reasons for which a check does not apply. A campaign prints in how many runs each one was needed.
 
 use crate::world::Context;
 
