@@ -54,7 +54,8 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
     if on_failure == OnFailure::Continue && !matches!(draft.dependencies, Dependencies::RunFailed { .. }) {
         return Verdict::Continue;
     }
-    if draft.wanted_slots().filter_map(|slot| draft.successor(slot)).any(|new| new.may_be_upgrading) {
+    let is_upgrading = |new: SlotReplica<'_>| new.may_be_upgrading && !members::awaits_founder(draft, &new);
+    if draft.wanted_slots().filter_map(|slot| draft.successor(slot)).any(is_upgrading) {
         // A failed dependency would otherwise cause a rollback as soon as the upgrade is complete.
         let pause = |reason| Verdict::Pause { reason, cause: PauseCause::Failure };
         return failed_dependency(draft).map_or(Verdict::Continue, pause);

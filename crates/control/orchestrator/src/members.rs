@@ -111,6 +111,12 @@ pub(crate) fn loses_writes(draft: &Draft<'_>, revision: RevisionNumber) -> bool 
     ends_group(draft, revision) && draft.replicas().any(|it| it.slot != Slot::FIRST && it.was_ever_ready())
 }
 
+/// Whether a member waits for a single replica to found the group, so that it has no data of its own yet.
+pub(crate) fn awaits_founder(draft: &Draft<'_>, member: &SlotReplica<'_>) -> bool {
+    let earlier = || crate::rollback_target(draft.state, draft.service, draft.target);
+    member.slot != Slot::FIRST && earlier().is_some_and(|revision| ends_group(draft, revision))
+}
+
 /// Whether a replica of an abandoned revision is known to have never been ready.
 fn never_worked(draft: &Draft<'_>, member: &SlotReplica<'_>) -> bool {
     let is_abandoned = member.revision != draft.target && !draft.is_stable(member.revision);

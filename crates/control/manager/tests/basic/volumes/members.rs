@@ -302,7 +302,7 @@ fn a_member_of_a_removed_node_waits_without_advising_a_restore() {
 #[test]
 fn a_failed_founder_gives_its_volume_back_to_the_single_replica_and_can_try_again() {
     let mut test = Test::new("");
-    let (own, apply) = (test.copy(1), format!("{FULL} primary=check"));
+    let (own, apply) = (test.copy(1), format!("{FULL} primary=check await-upgrades=true"));
     test.deploy_unready(&apply);
     let group = test.group();
     test.script.line(&format!("n{} sees db.1@2 failed", own.node.0), "sees");
