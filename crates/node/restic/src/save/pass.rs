@@ -63,6 +63,9 @@ impl Pass<'_> {
         } else {
             self.compare(&data, chunk, begun)?;
         }
+        if self.writers == Writers::Running {
+            self.staging.pace()?;
+        }
         self.packer.objects.progress.advance(chunk.length as u64);
         Ok(())
     }

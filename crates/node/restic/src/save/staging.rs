@@ -5,7 +5,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
+use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use volumes::Space;
 
@@ -14,6 +16,8 @@ use crate::error::Error;
 
 /// A disk with less room is replaced by this much memory, so that a full disk can be backed up.
 const MEMORY_BYTES: u64 = 32 << 20;
+/// The disk writes this much within a fraction of a second.
+const MAX_UNFLUSHED_BYTES: u64 = 8 << 20;
 
 pub(super) struct Staging {
     pub(super) directory: PathBuf,
@@ -22,6 +26,8 @@ pub(super) struct Staging {
     disk: Option<Space>,
     slots: AtomicU64,
     used_bytes: AtomicU64,
+    written_bytes: AtomicU64,
+    flushed_bytes: Mutex<u64>,
 }
 
 impl Staging {
@@ -33,7 +39,15 @@ impl Staging {
             None => memfd_create("blocks", MemfdFlags::CLOEXEC).map(File::from).map_err(io::Error::from),
         };
         let file = file.map_err(|error| failed(directory, &error))?;
-        Ok(Staging { directory: directory.to_owned(), file, disk, slots: 0.into(), used_bytes: 0.into() })
+        Ok(Staging {
+            directory: directory.to_owned(),
+            file,
+            disk,
+            slots: 0.into(),
+            used_bytes: 0.into(),
+            written_bytes: 0.into(),
+            flushed_bytes: 0.into(),
+        })
     }
 
     /// Returns the offset of an unused slot.
@@ -70,7 +84,25 @@ impl Staging {
     }
 
     pub(super) fn write(&self, block: &[u8], offset: u64) -> Result<(), Error> {
+        self.written_bytes.fetch_add(block.len() as u64, Relaxed);
         self.file.write_all_at(block, offset).map_err(|error| failed(&self.directory, &error))
+    }
+
+    /// Flushes what has been written, if that is much, and then leaves the disk to other programs for as long.
+    ///
+    /// The blocks need not be durable. But the kernel would flush gigabytes of them at once, and the commits of a database
+    /// on this disk would queue up behind them.
+    pub(super) fn pace(&self) -> Result<(), Error> {
+        // The lock makes all threads of the pass wait.
+        let mut flushed = self.flushed_bytes.lock();
+        let written = self.written_bytes.load(Relaxed);
+        if written - *flushed >= MAX_UNFLUSHED_BYTES {
+            let begun = Instant::now();
+            self.file.sync_data().map_err(|error| failed(&self.directory, &error))?;
+            *flushed = written;
+            std::thread::sleep(begun.elapsed());
+        }
+        Ok(())
     }
 
     pub(super) fn read(&self, block: &mut [u8], offset: u64) -> Result<(), Error> {
