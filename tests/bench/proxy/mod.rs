@@ -88,7 +88,9 @@ pub(crate) fn enter_private_host() -> Result<(), String> {
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../private-host");
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-    let error = Command::new(script).arg(program).args(std::env::args_os().skip(1)).env(INSIDE, "1").exec();
+    // A higher weight would starve the kernel's threads, which write to loop devices, whenever the processors are busy.
+    let variables = [(INSIDE, "1"), ("PRIVATE_HOST_WEIGHT", "1")];
+    let error = Command::new(script).arg(program).args(std::env::args_os().skip(1)).envs(variables).exec();
     Err(format!("cannot run {script}: {error}"))
 }
 
