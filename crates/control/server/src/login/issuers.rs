@@ -10,6 +10,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use backoff::Backoff;
 use bytes::Bytes;
 use error_chain::{chain, one_line};
 use hyper::{Request, Uri, header::ACCEPT};
@@ -37,6 +38,8 @@ const RENEW_AFTER: Millis = Millis::from_secs(3_600);
 const MAX_AGE: Millis = Millis::from_secs(12 * 3_600);
 /// The shortest time between the starts of two fetches from one issuer.
 const MIN_INTERVAL: Duration = Duration::from_secs(3);
+/// The pauses after failed fetches, for those that no login waits for.
+const RENEWAL_PAUSES: Backoff = Backoff::from_secs(30, 900);
 /// The limit for both requests of a fetch.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 /// The longest time that a login waits for a fetch although the stored keys accept its token.
@@ -61,6 +64,8 @@ struct Fetches {
     turn: tokio::sync::Mutex<Instant>,
     /// The result of the fetch that waits for its turn. All callers until its start share it.
     next: Mutex<Option<watch::Receiver<Option<Fetched>>>>,
+    /// The number of fetches that have failed in a row, and the time of the last one.
+    failures: Mutex<Option<(u32, Instant)>>,
 }
 
 impl Issuers {
@@ -112,7 +117,9 @@ impl Issuers {
 
     /// Starts a fetch if the keys are due for one without a login.
     pub(crate) fn refresh_if_old(&self, issuer: &OidcIssuer) {
-        if issuer.keys.as_ref().is_none_or(|keys| age(keys, clock::wall()) >= RENEW_AFTER) {
+        let failures = self.fetches.lock().get(&issuer.url).and_then(|fetches| *fetches.failures.lock());
+        let is_paused = failures.is_some_and(|(count, at)| at.elapsed() < RENEWAL_PAUSES.pause_after(count));
+        if !is_paused && issuer.keys.as_ref().is_none_or(|keys| age(keys, clock::wall()) >= RENEW_AFTER) {
             self.schedule(&issuer.url);
         }
     }
@@ -129,7 +136,13 @@ impl Issuers {
             let state = self.event_loop.local_view().state;
             let mut all = self.fetches.lock();
             all.retain(|url, _| state.oidc().issuer(url).is_some());
-            let new = || Arc::new(Fetches { turn: Instant::now().into(), next: Mutex::default() });
+            let new = || {
+                Arc::new(Fetches {
+                    turn: Instant::now().into(),
+                    next: Mutex::default(),
+                    failures: Mutex::default(),
+                })
+            };
             all.entry(url.to_owned()).or_insert_with(new).clone()
         };
         let mut next = fetches.next.lock();
@@ -142,7 +155,9 @@ impl Issuers {
                 *turn = Instant::now() + MIN_INTERVAL;
                 fetches.next.lock().take();
                 let fetched = fetch_and_store(&event_loop, &url).await;
+                let count = fetches.failures.lock().take().map_or(0, |(count, _)| count);
                 if let Err(error) = &fetched {
+                    *fetches.failures.lock() = Some((count.saturating_add(1), Instant::now()));
                     tracing::warn!(
                         issuer = url,
                         error,
