@@ -215,8 +215,8 @@ impl ForwardedPort {
   wharf cp site/ web.1:/usr/share/nginx   copy a folder into a replica
 
 Owners, permissions and times are kept; owners of local files only for root. Holes in sparse files are filled. As with `docker cp`, an existing folder as \
-the destination gets the copy inside it. The image needs no `tar`, and the container may be stopped. A restart of the container removes the copied files, \
-except in mounts.")]
+the destination gets the copy inside it. The image needs no `tar`, and the container may be stopped. Outside of mounts, the copied files are lost when the replica is \
+replaced. Services from manifests also lose them when the program ends, unless they have `containerFiles: keep`.")]
 pub struct Cp {
     /// Local path, or TARGET:PATH
     #[arg(value_name = "SOURCE", add = completion::copied_paths())]
