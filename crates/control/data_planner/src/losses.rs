@@ -130,7 +130,7 @@ pub fn backup_age(
         Some((verified_at, _)) if observed.is_ready(node) => now.cluster.since(verified_at),
         Some((verified_at, last_contact)) => {
             let limit = state.failover_of(&volume.key).map(|failover| failover.max_backup_age);
-            let is_late = limit.is_some_and(|limit| last_contact.since(verified_at) > limit);
+            let is_late = limit.is_some_and(|limit| record.is_late(last_contact, limit));
             // Users must not accept a loss that is larger than it looks.
             let latest = if is_late { last_contact + CONTACT_INTERVAL } else { last_contact };
             silent_since.min(latest).since(verified_at)

@@ -23,10 +23,13 @@ use store::{Command, VolumeChange};
 use crate::{Codec, Manager, proposals::Origin};
 
 /// The smallest difference from the wall clock that is corrected; people do not notice less.
-const MIN_CORRECTION: Millis = Millis(1_000);
+pub(crate) const MIN_CORRECTION: Millis = Millis(1_000);
 
 /// How old the latest time in the log may become while a deadline is running.
 const RECORD_INTERVAL: Millis = Millis::from_secs(60);
+
+/// The longest time without a leader that counts as an ordinary election.
+const MAX_ELECTION: Millis = Millis::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
@@ -37,6 +40,8 @@ pub(crate) struct Clock {
     /// The time of the own clock when `last` was learned.
     last_learned_at: Option<Timestamp>,
     wall: Option<Timestamp>,
+    /// The first and the latest time of the own clock in the last period with a leader, apart from ordinary elections.
+    with_leader: Option<(Timestamp, Timestamp)>,
 }
 
 impl Clock {
@@ -71,6 +76,16 @@ impl Clock {
     /// matters.
     pub(crate) fn lead(&mut self) {
         self.learn(self.now());
+    }
+
+    pub(crate) fn note_leader(&mut self) {
+        let period = self.with_leader.filter(|(_, latest)| self.local.since(*latest) <= MAX_ELECTION);
+        self.with_leader = Some((period.map_or(self.local, |(first, _)| first), self.local));
+    }
+
+    /// Whether the cluster's clock cannot have stood still since it showed `then`.
+    pub(crate) fn has_run_since(&self, then: Timestamp) -> bool {
+        self.with_leader.is_some_and(|(first, _)| self.now().since(then) < self.local.since(first))
     }
 
     /// Takes back a correction whose command may never be committed. If it is, its log entry sets the time again.

@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    ClusterId, CopyId, Digest, FeatureLevel, Mount, Name, NodeId, RevisionNumber, Schedule, SecretText, Slot,
-    Timestamp, Version, VolumeKey,
+    ClusterId, CopyId, Digest, FeatureLevel, Millis, Mount, Name, NodeId, RevisionNumber, Schedule,
+    SecretText, Slot, Timestamp, Version, VolumeKey,
 };
 
 /// The wishes of a service for the backups of its volumes.
@@ -304,6 +304,19 @@ pub struct BackupRecord {
     /// The latest contact with the node of that volume that a leader can have had, by the same clock. A later one
     /// moves it, with a delay of up to a minute unless the backup has just become too old.
     pub last_contact: Option<Timestamp>,
+}
+
+impl BackupRecord {
+    /// Whether the last backup was older than `limit` at a time of the cluster.
+    pub fn is_late(&self, at: Timestamp, limit: Millis) -> bool {
+        self.verified_at.is_some_and(|verified_at| at.since(verified_at) > limit)
+    }
+
+    /// Returns how much older the last backup is by the time of day than by the cluster's time `now`.
+    pub fn unmeasured_age(&self, now: Timestamp, wall: Timestamp) -> Millis {
+        let Some((last, verified_at)) = self.last.as_ref().zip(self.verified_at) else { return Millis::ZERO };
+        wall.since(last.at + now.since(verified_at))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -55,6 +55,8 @@ pub enum VolumeChange {
     ShiftTime { from: Timestamp },
     /// Notes a contact with a node that is later than the backups of its volumes allow for.
     Heard { node: NodeId },
+    /// Notes a contact after the cluster's clock has stood still. The backups become as old as `wall` makes them.
+    HeardAfterPause { node: NodeId, wall: Timestamp },
 }
 
 impl VolumeChange {
@@ -73,7 +75,9 @@ impl VolumeChange {
             | VolumeChange::Discard { .. }
             | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
             VolumeChange::Upload { .. } => FeatureLevel::RECORDED_UPLOADS,
-            VolumeChange::Heard { .. } => FeatureLevel::PROJECT_FAILOVER,
+            VolumeChange::Heard { .. } | VolumeChange::HeardAfterPause { .. } => {
+                FeatureLevel::PROJECT_FAILOVER
+            }
             VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
             VolumeChange::Empty { .. } | VolumeChange::Lead { .. } => FeatureLevel::FAILOVER,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,

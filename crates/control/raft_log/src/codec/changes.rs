@@ -132,6 +132,10 @@ table::oneofs! {
         } => Adopt(volume_change::Adopt) in "adopt",
         ShiftTime { from: newtype(Timestamp) } => ShiftTimeFromUnixMs,
         Heard { node: newtype(NodeId) } => Heard,
+        HeardAfterPause {
+            node: newtype(NodeId),
+            wall as wall_unix_ms: newtype(Timestamp),
+        } => HeardAfterPause(volume_change::HeardAfterPause) in "heard_after_pause",
     }
 
     BackupChange as backup_change::Kind where Owner = WireCodec {

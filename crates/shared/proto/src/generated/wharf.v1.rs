@@ -3751,7 +3751,7 @@ pub struct VolumeChange {
     pub at_unix_ms: u64,
     #[prost(
         oneof = "volume_change::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
@@ -3799,6 +3799,14 @@ pub mod volume_change {
         pub volume: ::core::option::Option<super::VolumeKey>,
         #[prost(fixed64, tag = "2")]
         pub node: u64,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct HeardAfterPause {
+        #[prost(fixed64, tag = "1")]
+        pub node: u64,
+        /// The leader's time of day.
+        #[prost(uint64, tag = "2")]
+        pub wall_unix_ms: u64,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Copies {
@@ -3854,6 +3862,9 @@ pub mod volume_change {
         /// This node is heard although backups are too old for its failover. Since feature level 24.
         #[prost(fixed64, tag = "16")]
         Heard(u64),
+        /// A node is heard after the cluster's clock has stood still. Since feature level 24.
+        #[prost(message, tag = "17")]
+        HeardAfterPause(HeardAfterPause),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.

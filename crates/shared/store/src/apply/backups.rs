@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyId, CopyRole, FeatureLevel, NodeId,
-    PendingRestore, RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy,
-    VolumeKey,
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, CopyId, CopyRole, FeatureLevel, Millis,
+    NodeId, PendingRestore, RestoreCause, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp,
+    VolumeCopy, VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -102,14 +102,17 @@ impl State {
         }
     }
 
-    pub(super) fn note_contact(&mut self, node: NodeId, at: Timestamp) {
-        let is_behind = |key: &&VolumeKey| {
-            self.backups.of_volume(key).and_then(|record| record.last_contact).is_some_and(|noted| noted < at)
-        };
+    pub(super) fn note_contact(&mut self, node: NodeId, at: Timestamp, wall: Option<Timestamp>) {
+        let has_age =
+            |key: &&VolumeKey| self.backups.of_volume(key).is_some_and(|it| it.verified_at.is_some());
         let there =
             self.volumes.iter().filter(|volume| volume.current.node == node).map(|volume| &volume.key);
-        for key in Vec::from_iter(there.filter(is_behind).cloned()) {
-            self.backups.record_mut(BackupSubject::Volume(key)).last_contact = Some(at);
+        for key in Vec::from_iter(there.filter(has_age).cloned()) {
+            let record = self.backups.record_mut(BackupSubject::Volume(key));
+            let unmeasured = wall.map_or(Millis::ZERO, |wall| record.unmeasured_age(at, wall));
+            let earlier = |then: Timestamp| Timestamp(then.0.saturating_sub(unmeasured.0));
+            record.verified_at = record.verified_at.map(earlier);
+            record.last_contact = record.last_contact.map(|noted| earlier(noted).max(at));
         }
     }
 

@@ -55,7 +55,11 @@ impl State {
                 Changes::default()
             }
             VolumeChange::Heard { node } => {
-                self.note_contact(node, at);
+                self.note_contact(node, at, None);
+                Changes::default()
+            }
+            VolumeChange::HeardAfterPause { node, wall } => {
+                self.note_contact(node, at, Some(wall));
                 Changes::default()
             }
             VolumeChange::Discard { copies } => self.discard_unused(&copies),

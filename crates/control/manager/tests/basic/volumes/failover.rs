@@ -218,6 +218,21 @@ fn a_leader_that_has_never_heard_the_node_knows_the_age_at_its_last_contact() {
 }
 
 #[test]
+fn a_time_without_servers_counts_as_age_if_the_node_is_heard_after_it() {
+    let level = FeatureLevel::NEWEST.0;
+    for (outage, expected) in [(100, 1), (250, 0)] {
+        let mut test = deployed("db volume=data failover=300s");
+        test.run(&format!("advance 100s; tick 2; crash 1; crash 2; crash 3; advance {outage}s"));
+        test.run("start 1; start 2; start 3; tick 60");
+        (1..=3).for_each(|node| drop(test.run(&format!("hello n{node} level={level}; tick 2"))));
+        // The leader that decides has only the log.
+        test.run("crash 1; crash 2; crash 3; start 1; start 2; tick 60");
+        test.run(&format!("hello n2 level={level}; tick 160; advance 310s"));
+        assert_eq!(restores(&test), expected, "{outage}");
+    }
+}
+
+#[test]
 fn a_lower_limit_during_the_waiting_time_does_not_make_an_old_backup_fresh() {
     let mut test = deployed("db volume=data failover=3000s");
     test.run("advance 600s");

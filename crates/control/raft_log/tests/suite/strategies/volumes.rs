@@ -130,7 +130,8 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
             above
         }),
         time().prop_map(|from| VolumeChange::ShiftTime { from }),
-        copy().prop_map(|copy| VolumeChange::Heard { node: copy.node }),
+        node_id().prop_map(|node| VolumeChange::Heard { node }),
+        (node_id(), time()).prop_map(|(node, wall)| VolumeChange::HeardAfterPause { node, wall }),
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),
         volume_key().prop_map(|volume| VolumeChange::Retire { volume }),
