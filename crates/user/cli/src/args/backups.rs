@@ -38,6 +38,8 @@ pub enum BackupVerb {
         detach: bool,
     },
     /// Show the last and the next backup of everything, with progress and failures
+    #[command(after_help = "Example:
+  wharf backup status   is each volume backed up, and how long ago?")]
     Status(ListOptions),
     /// Make a backup now, and wait for it
     #[command(after_help = "Examples:

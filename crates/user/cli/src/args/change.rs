@@ -377,6 +377,8 @@ Examples:
         waiting: Waiting,
     },
     /// End a rollout, and return to the previous revision
+    #[command(after_help = "Example:
+  wharf rollout abort web --wait   stop a bad deploy, and wait for the old replicas")]
     Abort {
         #[command(flatten)]
         service: OneService,

@@ -44,7 +44,8 @@ mod tests {
     use crate::args::Args;
 
     const FIRST_WEEK: &str = "up,down,apply,diff,status,ps,events,restart,scale,logs,rollout undo,rollout history,\
-                              compose restart,backup now,backup restore,volume restore,cluster upgrade";
+                              compose restart,backup now,backup restore,volume restore,cluster upgrade,\
+                              delete,rollout abort,job run,backup status";
 
     #[test]
     fn commands_of_a_first_week_have_valid_examples() {

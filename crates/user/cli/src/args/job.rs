@@ -20,7 +20,10 @@ pub enum Job {
   5  timeout
   7  the job was deleted
 
-Ctrl-C and --timeout end only the waiting."
+Ctrl-C and --timeout end only the waiting.
+
+Example:
+  wharf job run dump --wait   run a scheduled job now"
     )]
     Run {
         /// Name of the job

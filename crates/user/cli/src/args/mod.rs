@@ -326,6 +326,10 @@ pub enum Verb {
     /// Edit the manifest of a service or config, and apply it
     Edit(Edit),
     /// Delete services, jobs, configs and secrets
+    #[command(after_help = "Examples:
+  wharf delete web              delete a service; its volumes stay
+  wharf delete secret/api-key   delete a secret
+  wharf delete -f web.yaml      delete the objects of a manifest")]
     Delete(Delete),
     /// Delete services
     #[command(hide = true)]
