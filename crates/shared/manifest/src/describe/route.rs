@@ -321,7 +321,7 @@ fn timeouts() -> Record<RouteTimeouts> {
         )
         .field(
             "drain",
-            "How long running requests can delay the stop of a replica. In a stop-first update, `30s` is shortened to 5 s.",
+            "How long running requests can delay the stop of a replica. A stop-first update shortens the default to 5 s.",
             up_to_an_hour(),
             lens!(drain),
         );
