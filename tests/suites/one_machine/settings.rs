@@ -181,7 +181,9 @@ spec:
     let path = cluster.folder().join("bomb.yaml");
     fs::write(&path, manifest).expect("the manifest");
     cluster.ok(&["apply", "-f", path.to_str().expect("UTF-8")]);
-    let bombs = || leftovers::processes().iter().filter(|process| process.command.contains("777777")).count();
+    // Without the shells: they replace each other during a scan, which could then count several.
+    let is_bomb = |command: &str| command.contains("777777") && !command.starts_with("sh -c");
+    let bombs = || leftovers::processes().iter().filter(|process| is_bomb(&process.command)).count();
     // Unlike a shell, awk continues when it cannot fork, so the container stays at its limit.
     wait_for("the bomb to come to its limit", Duration::from_secs(30), || match bombs() {
         35.. => Ok(()),
