@@ -38,6 +38,7 @@ SKIPPED = [
     ("guides/survive-the-loss-of-a-host", "", "compose/failover --data runs it"),
     ("start/tour", "", "one_machine/readme.rs and several_hosts/readme.rs run it"),
     ("guides/deploy-from-ci", "--issuer github", "it needs GitHub; one_machine/recipes.rs has its own issuer"),
+    ("guides/manifests-to-ci", "--issuer github", "the same"),
 ]
 OUTSIDE, PROJECT = Path("/srv/outside"), Path("/srv/shop")
 CREDENTIAL = "of-the-test"
@@ -92,6 +93,11 @@ printf 'Content-Type: text/plain\r\n\r\n'; echo {version} $rows
 exec psql "$DATABASE_URL" -c "{migration}"
 """,
 }
+BLOG = """FROM scratch
+COPY busybox index.html /
+STOPSIGNAL SIGKILL
+CMD ["/busybox", "httpd", "-f", "-p", "8080"]
+"""
 MIGRATION = "CREATE TABLE IF NOT EXISTS orders AS SELECT 'tea' AS item"
 followed: set[tuple[str, int]] = set()
 
@@ -316,6 +322,31 @@ def deploy_from_ci() -> None:
     (PROJECT / "compose.yaml").write_text(with_env_file)
 
 
+def manifests_to_ci() -> None:
+    page, folder = Page("guides/manifests-to-ci"), Path("/srv/blog")
+    laptop = {"fill": ("docker ", "podman "), "cwd": folder, "WHARF_NAMESPACE": "blog"}
+
+    def commit(text: str) -> str:
+        (folder / "index.html").write_text(text)
+        script = f"git -c user.name=a -c user.email=a@example.com commit -qm {text} --allow-empty; git rev-parse HEAD"
+        return sh(script, cwd=folder)
+
+    sh(f"git init -q {folder}; cp /bin/busybox {folder}; echo key >~/api-key.txt")
+    (folder / "Dockerfile").write_text(BLOG)
+    (folder / "service.yaml").write_text(page.examples[0])
+    point("blog", "10.77.0.11")
+    commit("first")
+    page.run("secret set", cwd=folder)
+    has(page.run("wharf diff", **laptop), "first")
+    token = re.search(r"wharf_access_\S+", sh("wharf token create blog --role ci --namespace blog"))[0]
+    revision = commit("second")
+    page.run("--atomic", user="runner", WHARF_TOKEN=token, GITHUB_SHA=revision, **laptop)
+    same(sh("curl -fsS https://blog.example.com/"), "second")
+    has(page.run("rollout undo", **laptop), revision[:7])
+    same(sh("curl -fsS https://blog.example.com/"), "first")
+    sh("wharf delete --all namespace/blog")
+
+
 def give_access() -> None:
     page = Page("guides/give-access")
     sh("cp /srv/bob/key.pub ~/bob.pub")
@@ -362,6 +393,10 @@ def site_is_down() -> None:
 
 def upgrade() -> None:
     page, before = Page("guides/upgrade"), replicas("", "containers[0].pid")
+    # The laptop has no Rust, so this release lists no libraries. The tests of releases check that list.
+    cargo = Path("/srv/alice/.local/bin/cargo")
+    cargo.write_text("""#!/bin/sh\necho '{"packages": [], "resolve": {"nodes": []}}'""")
+    cargo.chmod(0o755)
     # An appended byte makes it another program.
     script = """file=wharf-linux-$(dpkg --print-architecture); cp ~/.local/bin/wharf $file; echo >>$file
         RELEASE_URL=https://files.example.com/wharf "$INDEX" ."""
@@ -483,7 +518,7 @@ def check_coverage() -> None:
 
 def main() -> None:
     program = enter_private_host(argparse.ArgumentParser(description=__doc__)).wharf
-    deploys = [tutorial, migrate, dump, deploy_from_ci, give_access, release]
+    deploys = [tutorial, migrate, dump, deploy_from_ci, manifests_to_ci, give_access, release]
     operations = [site_is_down, upgrade, upgrade_postgres, maintain, change_password, recover]
     try:
         set_up(program)
