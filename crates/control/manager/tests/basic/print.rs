@@ -368,8 +368,8 @@ fn applied(applied: &AppliedService) -> String {
     };
     let before = applied.previous.as_ref().map_or(0, |before| before.generation.0);
     let unfit = applied.unfit.iter().map(|unfit| format!(", {} unfit: {}", unfit.count, unfit.reason));
-    let unfit: String = unfit.collect();
-    format!("{} {outcome} (generation {before} to {}){unfit}", applied.service, applied.generation)
+    let remarks: String = unfit.chain(applied.notes.iter().map(|note| format!(", {note}"))).collect();
+    format!("{} {outcome} (generation {before} to {}){remarks}", applied.service, applied.generation)
 }
 
 /// Returns a view as one line: its version, and each service with the reasons for its waiting.

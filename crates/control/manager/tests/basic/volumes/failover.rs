@@ -317,6 +317,16 @@ fn is_refused_without_backups_and_with_one_server() {
 }
 
 #[test]
+fn the_plan_names_the_costs_when_the_setting_changes() {
+    let mut test = cluster();
+    let first = test.run("apply # db volume=data failover=60s");
+    assert_contains(&first, "a partition can also lose those of the waiting time");
+    assert_contains(&first, "stops if the quorum is lost for more than 1m");
+    assert!(!test.run("apply # db volume=data failover=60s").contains("fails over"));
+    assert_contains(&test.run("apply # db volume=data"), "no longer fails over");
+}
+
+#[test]
 fn is_refused_for_a_folder_of_a_host() {
     let output = cluster().run("apply # db folder=/srv/db failover=60s");
     assert_contains(&output, "cannot take /srv/db to another host");
