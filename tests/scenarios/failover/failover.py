@@ -195,17 +195,25 @@ class Life:
             answer = self.project.sh(f'wharf exec web -- python3 -c "import socket, ssl; {call}"', check=False)
             expect("ALERT" in answer, f"port {port} admits a client without the certificate: {answer}")
 
-    def stuck_standby(self) -> None:
-        """A standby is unready for a reason that it does not repair by itself."""
+    def make_standby_unready(self) -> int:
+        """Takes a standby out of the quorum, which it does not repair by itself, and returns its slot."""
         project = self.project
         slot = project.standby()["slot"]
-        project.sql("SELECT pg_wal_replay_pause()", f"db.{slot}")
+        tag = """sed -i '1s/^{/{"tags": {"nosync": true},/' /run/member/patroni.json"""
+        project.sh(f"wharf exec db.{slot} -- {tag}; wharf exec db.{slot} -- patronictl reload db db-{slot} --force")
         wait_for("a problem", lambda: expect(f"db.{slot} on" in str(project.cluster.problems()), "none"))
         print(project.sh("wharf status", check=False))
-        others = [member["id"] for member in project.members() if member["slot"] != slot]
-        project.release("waits")
-        print(project.sh("wharf up -d --timeout 60s || [ $? = 5 ]"))
-        expect(set(others) <= {member["id"] for member in project.members()}, "the update has stopped a second member")
+        return slot
+
+    def stuck_standby(self) -> None:
+        project = self.project
+        slot = self.make_standby_unready()
+        project.release("repairs")
+        print(project.sh("wharf up -d"))
+        order = re.findall(r"shop/db +slot (\d): replica \w+ stops: replaced", project.sh("wharf events"))[-3:]
+        expect(order[0] == str(slot), f"the update did not begin with the unready member {slot}: {order}")
+        wait_for("a healthy cluster", project.expect_health)
+        slot = self.make_standby_unready()
         print(project.follow("Repair a standby", fill=("data.2", f"data.{slot}")))
         project.sh("wharf wait db")
 
