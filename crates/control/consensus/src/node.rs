@@ -299,7 +299,8 @@ impl Consensus {
         self.raw.raft.raft_log.last_index() + self.proposed.len() as u64
     }
 
-    fn leader(&self) -> Option<MemberId> {
+    /// Returns the leader that this member knows, without the copies of [`Self::status`].
+    pub fn leader(&self) -> Option<MemberId> {
         Some(self.raw.raft.leader_id).filter(|&id| id != 0)
     }
 

@@ -115,10 +115,10 @@ impl<C: Codec> Manager<C> {
         for event in std::mem::take(&mut self.deferred) {
             match event {
                 Event::Request { id, .. } => {
-                    self.refuse(id, RequestError::NotLeader { leader: self.consensus.status().leader });
+                    self.refuse(id, RequestError::NotLeader { leader: self.consensus.leader() });
                 }
                 Event::Members { id, .. } => {
-                    let error = MemberError::NotLeader { leader: self.consensus.status().leader };
+                    let error = MemberError::NotLeader { leader: self.consensus.leader() };
                     self.effects.push(Effect::MembersReply { id, result: Err(error) });
                 }
                 Event::SessionOpened { session, .. } | Event::SubnetRequested { session, .. } => {

@@ -219,7 +219,7 @@ impl<C: Codec> Manager<C> {
     /// must be steady; see [`clock`].
     pub fn step(&mut self, local: Timestamp, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
         self.clock.begin_step(local);
-        if self.consensus.status().leader.is_some() && !self.is_elected() {
+        if self.consensus.leader().is_some() && !self.is_elected() {
             self.clock.note_leader();
         }
         for event in events {

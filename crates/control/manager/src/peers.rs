@@ -42,7 +42,7 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn member_request(&mut self, id: RequestId, request: MemberRequest) {
         let result = match self.leader.leads() {
             true => self.try_member_request(id, request),
-            false => Err(MemberError::NotLeader { leader: self.consensus.status().leader }),
+            false => Err(MemberError::NotLeader { leader: self.consensus.leader() }),
         };
         match result {
             Ok(()) => {}

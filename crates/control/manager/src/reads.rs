@@ -156,7 +156,7 @@ impl<C: Codec> Manager<C> {
 
     /// Replaces all replies that are not confirmed yet by a redirect to the new leader.
     pub(crate) fn redirect_leader_replies(&mut self) {
-        let leader = self.consensus.status().leader;
+        let leader = self.consensus.leader();
         for reply in self.reads.take_leader_replies() {
             self.effects.push(match reply {
                 LeaderReply::Request { id, .. } => {

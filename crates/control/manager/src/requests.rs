@@ -77,7 +77,7 @@ impl From<Command> for Change {
 impl<C: Codec> Manager<C> {
     pub(crate) fn request(&mut self, now: Timestamp, id: RequestId, request: Request) {
         if !self.leader.leads() {
-            return self.refuse(id, RequestError::NotLeader { leader: self.consensus.status().leader });
+            return self.refuse(id, RequestError::NotLeader { leader: self.consensus.leader() });
         }
         // A dry run changes nothing, so its answer may rest on proposals that are not committed yet.
         let is_dry_run = matches!(request, Request::Apply { dry_run: true, .. });

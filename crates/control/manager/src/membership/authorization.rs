@@ -79,6 +79,6 @@ impl Membership {
     }
 
     pub(super) fn accepts_messages_from(&self, cluster: Cluster<'_>, sender: PeerMembership) -> bool {
-        sender.is_accepted(|| self.has_leader(cluster, cluster.consensus.status().leader))
+        sender.is_accepted(|| self.has_leader(cluster, cluster.consensus.leader()))
     }
 }

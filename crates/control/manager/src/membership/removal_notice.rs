@@ -76,7 +76,7 @@ impl Membership {
     /// Whether a removal notice is valid. Removed servers cannot send one, and while this server has a leader, only
     /// the leader can. Unknown senders are valid: they may have joined after this server was removed.
     fn accepts_notice(&self, cluster: Cluster<'_>, from: u64, sender: PeerMembership) -> bool {
-        let leader = cluster.consensus.status().leader;
+        let leader = cluster.consensus.leader();
         let has_other_leader =
             leader.is_some_and(|leader| leader != from && self.reachability.is_reachable(leader));
         !cluster.is_leader && !has_other_leader && sender != PeerMembership::Removed
@@ -96,7 +96,7 @@ impl Membership {
         if cluster.peer_membership(asker) != PeerMembership::Removed {
             return;
         }
-        let leader = cluster.consensus.status().leader;
+        let leader = cluster.consensus.leader();
         if cluster.is_leader {
             if cluster.consensus.is_membership_settled() {
                 self.send(asker, PeerMessageKind::Removed, Bytes::new());
