@@ -181,9 +181,9 @@ spec:
     let path = cluster.folder().join("bomb.yaml");
     fs::write(&path, manifest).expect("the manifest");
     cluster.ok(&["apply", "-f", path.to_str().expect("UTF-8")]);
+    let processes = || leftovers::processes().into_iter().filter(|it| it.command.contains("777777"));
     // Without the shells: they replace each other during a scan, which could then count several.
-    let is_bomb = |command: &str| command.contains("777777") && !command.starts_with("sh -c");
-    let bombs = || leftovers::processes().iter().filter(|process| is_bomb(&process.command)).count();
+    let bombs = || processes().filter(|process| !process.command.starts_with("sh -c")).count();
     // Unlike a shell, awk continues when it cannot fork, so the container stays at its limit.
     wait_for("the bomb to come to its limit", Duration::from_secs(30), || match bombs() {
         35.. => Ok(()),
@@ -195,7 +195,7 @@ spec:
         std::thread::sleep(Duration::from_millis(50));
     }
     assert_eq!(cluster.wharf(&["delete", "box"]).code, 0);
-    assert_eq!(bombs(), 0);
+    assert_eq!(processes().count(), 0);
     cluster.end();
 }
 
