@@ -16,6 +16,7 @@
 //! - [`schedules`]: no scheduled time runs twice, or is dropped without an event.
 //! - [`migrations`]: replicas start only after their migration, and migrations do not overlap.
 //! - [`releases`]: atomic releases end, and leave their services on one commit.
+//! - [`promises`]: deploys, failed releases, undos and lost hosts, as a team and its visitors see them.
 //! - [`stages`]: canary and blue-green rollouts keep their shares, pauses and baselines, and fail only bad releases.
 //! - [`global`]: exactly the eligible nodes end with a replica of a global service.
 //! - [`problems`]: a lasting outage has a problem, and a healthy cluster has none.
@@ -40,6 +41,7 @@ pub(crate) mod migrations;
 pub(crate) mod node_loss;
 pub(crate) mod primary;
 mod problems;
+pub(crate) mod promises;
 mod recoveries;
 pub(crate) mod releases;
 pub(crate) mod repairs;

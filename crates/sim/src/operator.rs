@@ -21,6 +21,7 @@ const HESITATION: Millis = Millis(30_000);
 impl World {
     /// Switches a host off for good.
     pub(crate) fn lose_host(&mut self, node: usize, removed_after: Millis) {
+        self.note_lost_host();
         self.reboot(node);
         self.nodes[node].removed_from = Some(self.cx.now + removed_after);
         // Servers count the replicas of the host as available until they know better.

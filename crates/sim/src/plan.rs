@@ -12,6 +12,7 @@ mod releases;
 mod request;
 mod sharing;
 mod stages;
+pub(crate) mod team;
 mod workloads;
 
 use std::{collections::BTreeSet, ops::Range};
@@ -31,6 +32,7 @@ pub(crate) use members::DATABASE;
 pub(crate) use request::{MembershipRequest, NodeAction, UserRequest, VolumeAction};
 pub use sharing::has_shared_volumes;
 pub use stages::has_stages;
+pub use team::is_of_team;
 pub use workloads::has_further_workloads;
 pub(crate) use workloads::{ZONE, script};
 
@@ -237,6 +239,9 @@ impl Harm {
 
 impl Plan {
     pub(crate) fn draw(seed: u64) -> Plan {
+        if is_of_team(seed) {
+            return Plan::of_team(seed);
+        }
         let mut random = Random::new(seed);
         let gentle = random.one_in(2);
         let servers = random.pick(&[1, 1, 1, 1, 3, 3, 3, 3, 3, 5]);

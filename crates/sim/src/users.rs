@@ -12,7 +12,7 @@ use manager::{
 };
 use model::{
     Atomic, Author, Commit, Declaration, Millis, ObjectKey, ReleaseOptions, Requester, RestartWhen, RunCause,
-    ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey,
+    ServiceDeclaration, ServiceKey, Timestamp, ValueSetKind, Version, VolumeKey,
 };
 use store::Rejected;
 
@@ -23,7 +23,7 @@ use crate::{
         history::OperationRef,
         service::{Action, NOTE},
     },
-    plan::{NodeAction, ServiceDraft, UserRequest, ci_binding, key},
+    plan::{NodeAction, ServiceDraft, UserRequest, ci_binding, is_of_team, key},
     trace::BEGINNING,
     values,
     world::{SimEvent, World},
@@ -107,8 +107,10 @@ impl World {
         let number = self.next_number();
         let role = if self.is_of_ci(planned) { " as ci" } else { "" };
         self.cx.log(format_args!("user: asks server {server}{role} #{number} {}", what.describe()));
+        // The model of a service's history has no releases.
         let histories = operations(planned, what)
             .into_iter()
+            .filter(|_| !is_of_team(self.plan.seed))
             .map(|(service, action)| (service.clone(), self.history.begin_request(service, action)))
             .collect();
         let id = RequestId(number);
@@ -143,8 +145,10 @@ impl World {
             UserRequest::Read | UserRequest::Members(_) => unreachable!("{} is no request", what.describe()),
             UserRequest::Plain(request) => request,
             UserRequest::Apply(writes) => apply(self.declarations(planned, writes, None)),
-            UserRequest::Release { commit, drafts } => {
-                let atomic = Atomic { timeout: Millis::from_secs(90), ..Atomic::default() };
+            UserRequest::Release { commit, drafts, pruned } => {
+                self.users.asked_to_delete.extend(pruned.iter().cloned());
+                let atomic =
+                    Atomic { timeout: Millis::from_secs(90), pruned_services: pruned, ..Atomic::default() };
                 let options = ReleaseOptions {
                     commit: Some(Commit { id: commit, at: BEGINNING }),
                     atomic: (!self.cx.has(Bug::ForgetAtomic)).then_some(atomic),
@@ -231,7 +235,7 @@ impl World {
             if self.cx.has(Bug::RestartScripts) {
                 draft.spec.template.restart.when = RestartWhen::Always;
             }
-            if draft.spec.template.value_refs().next().is_some() {
+            if draft.spec.template.value_refs().any(|used| used.kind == ValueSetKind::Config) {
                 declarations.push(values::declaration(&service, planned));
             }
             let mut declared = ServiceDeclaration::new(service, draft.spec);
@@ -265,6 +269,9 @@ impl World {
         if !self.cx.calm && self.servers.len() > 1 && self.cx.random.one_in(20) {
             self.cx.log(format_args!("user: #{} receives no response", id.0));
             return self.no_response(pending);
+        }
+        if let (Ok(_), Some((before, after))) = (&result, self.states_around(id)) {
+            self.check_undo(&self.plan.requests[pending.planned].1.clone(), &before, &after);
         }
         match result {
             // These responses have no entry for each service, so their operations stay open in the histories.

@@ -25,8 +25,8 @@ use crate::{
     bug::Bug,
     check::{
         agreement::Agreement, convergence::Convergence, effects::Effects, history::History, logs::Logs,
-        node_loss::NodeLosses, primary::Primary, repairs::Repairs, runs::Attempts, schedules::Schedules,
-        scripts::ScriptStarts, stages::Stages, timing::Timing,
+        node_loss::NodeLosses, primary::Primary, promises::Promises, repairs::Repairs, runs::Attempts,
+        schedules::Schedules, scripts::ScriptStarts, stages::Stages, timing::Timing,
     },
     outcome::{Outcome, Violation},
     plan::{Fault, Harm, NodePlan, Plan},
@@ -159,6 +159,7 @@ pub(crate) struct World {
     pub(crate) timing: Timing,
     pub(crate) repairs: Repairs,
     pub(crate) primary: Primary,
+    pub(crate) promises: Promises,
     pub(crate) losses: NodeLosses,
     /// The node that stays away until the database has left it.
     pub(crate) awaited_node: Option<usize>,
@@ -222,6 +223,7 @@ impl World {
             timing: Timing::default(),
             repairs: Repairs::default(),
             primary: Primary::default(),
+            promises: Promises::default(),
             awaited_node: None,
             losses: NodeLosses::default(),
             attempts: Attempts::default(),

@@ -22,6 +22,7 @@ impl World {
             let decider = self.agreement.leader_of(at.term).unwrap_or(server);
             self.check_timing(decider, &before, &command);
             self.check_node_loss(decider, &before, &command);
+            self.check_replacements(&before, &command);
             self.check_recovery_time(decider, &before, &command);
             self.stages.note_released(&before);
             let index = at.index;

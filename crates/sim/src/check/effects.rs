@@ -33,6 +33,12 @@ impl World {
         self.effects.sent.insert(id, (request, self.agreement.newest()));
     }
 
+    /// Returns the committed states from the time at which a request was sent, and from now.
+    pub(crate) fn states_around(&self, id: RequestId) -> Option<(State, State)> {
+        let (_, since) = self.effects.sent.get(&id)?;
+        Some((self.logs.state_at(*since)?.clone(), self.logs.state_at(self.agreement.newest())?.clone()))
+    }
+
     /// Checks an acknowledged request. Other requests may have reversed its effect since, so any state counts that was
     /// the committed one while the user waited.
     pub(crate) fn check_effect(&mut self, id: RequestId) {

@@ -5,7 +5,10 @@
 use model::{EnvValue, ReleaseState};
 use store::State;
 
-use crate::{plan::key, world::World};
+use crate::{
+    plan::{is_of_team, key},
+    world::World,
+};
 
 pub(crate) const COMMIT: &str = "COMMIT";
 /// The numbers of the services that each release declares.
@@ -28,6 +31,9 @@ pub(super) fn unfinished(state: &State) -> Option<(&'static str, String)> {
 impl World {
     /// Checks the releases that a committed entry ends.
     pub(super) fn follow_releases(&mut self, before: &State, after: &State) {
+        if is_of_team(self.plan.seed) {
+            return;
+        }
         for release in before.open_releases().filter_map(|open| after.release(open.number)) {
             let own = release.options.commit.as_ref().map(|commit| EnvValue::Text(commit.id.clone()));
             if release.state == ReleaseState::Succeeded && commits(after) != [own.as_ref(); 2] {

@@ -171,6 +171,7 @@ impl World {
             let Some((_, before)) = self.attempts.followed.replace((at, after.clone())) else { continue };
             self.follow_volumes(&before, &after);
             self.follow_releases(&before, &after);
+            self.follow_history(&after);
             for service in after.services() {
                 let old = before.service(&service.key);
                 if !old.is_some_and(|old| Arc::ptr_eq(old, service)) {

@@ -17,6 +17,7 @@ impl World {
             self.check_serving(node);
             self.check_single_primary(node);
         }
+        self.check_promises();
         self.check_return();
         self.check_interruptions();
         self.check_convergence();

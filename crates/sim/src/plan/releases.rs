@@ -24,7 +24,7 @@ impl Plan {
                     draft.behave(random.pick(&[Behaviour::Crashing, Behaviour::NeverReady]));
                 }
             }
-            let request = UserRequest::Release { commit, drafts };
+            let request = UserRequest::Release { commit, drafts, pruned: Vec::new() };
             if random.one_in(3) {
                 self.requests.push((at + random.millis(0, 3_000), request.clone()));
             }

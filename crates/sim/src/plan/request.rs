@@ -14,6 +14,7 @@ pub(crate) enum UserRequest {
     Release {
         commit: String,
         drafts: Vec<(ServiceKey, ServiceDraft)>,
+        pruned: Vec<ServiceKey>,
     },
     /// Creates a service only if it does not exist.
     Create(ServiceKey, ServiceDraft),
@@ -121,7 +122,7 @@ impl UserRequest {
                 let one = |(key, draft): &(ServiceKey, ServiceDraft)| format!("{key} {}", draft.describe());
                 format!("apply {}", drafts.iter().map(one).collect::<Vec<_>>().join(", "))
             }
-            UserRequest::Release { commit, drafts } => {
+            UserRequest::Release { commit, drafts, .. } => {
                 format!("release {commit}: {}", UserRequest::Apply(drafts.clone()).describe())
             }
             UserRequest::Scale(key, replicas) => format!("scale {key} to {replicas}"),
