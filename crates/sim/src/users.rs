@@ -150,7 +150,7 @@ impl World {
                 let atomic =
                     Atomic { timeout: Millis::from_secs(90), pruned_services: pruned, ..Atomic::default() };
                 let options = ReleaseOptions {
-                    commit: Some(Commit { id: commit, at: BEGINNING }),
+                    commit: Some(Commit { id: commit, at: BEGINNING, subject: String::new() }),
                     atomic: (!self.cx.has(Bug::ForgetAtomic)).then_some(atomic),
                 };
                 Request::Release {

@@ -79,6 +79,7 @@ impl<C: Codec> Manager<C> {
             client_level: _,
             built: _,
             folder_node: _,
+            succeeds: _,
         } = declaration;
         let state = self.proposed_state();
         let existing = state.service(&service);

@@ -192,7 +192,7 @@ impl<C: Codec> Manager<C> {
                 newest_known.map_or(Ok(()), |known| self.check_newest(&change, known))?;
                 // During an upgrade, the client finishes its release by itself.
                 let is_stored = self.proposed_state().level() >= FeatureLevel::STORED_RELEASES;
-                Change { release: is_stored.then_some(options), ..change }
+                Change { release: is_stored.then(|| self.storable(options)), ..change }
             }
             Request::Delete { objects } => Change::of_deletions(objects, at),
             Request::Scale { service, replicas } => {

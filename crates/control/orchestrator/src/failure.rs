@@ -91,7 +91,9 @@ fn has_upgraded_data(draft: &Draft<'_>) -> bool {
     let both = revision(draft.target).zip(draft.rollout.from.and_then(revision));
     draft.service.spec.update.await_upgrades
         && draft.replicas().any(|replica| replica.revision == draft.target && replica.was_ever_ready())
-        && both.is_some_and(|(new, old)| new.shares_data_with_other_image(old))
+        && both.is_some_and(|(new, old)| {
+            draft.service.spec.update.upgraded_mounts(&new.template, &old.template).next().is_some()
+        })
 }
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target. A failed stage

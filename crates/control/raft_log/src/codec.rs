@@ -124,6 +124,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
         Stored::KeptZone(zone) => Record::KeptZone(zone.into()),
         Stored::ReplacedImage(image) => Record::ReplacedImage(image.into()),
+        Stored::Handover(handover) => Record::Handover(handover.into()),
         Stored::Release(release) => Record::Release(release.into()),
         Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
         Stored::BackupDestination(destination) => Record::BackupDestination(destination.into()),
@@ -186,6 +187,7 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         Record::ReplacedImage(image) => {
             objects.replaced_images.push(image.try_into().within("replaced_image")?)
         }
+        Record::Handover(handover) => objects.handovers.push(handover.try_into().within("handover")?),
         Record::Release(release) => objects.releases.push(release.try_into().within("release")?),
         Record::Outbox(outbox) => objects.outboxes.push(outbox.try_into().within("outbox")?),
         Record::BackupDestination(one) => {

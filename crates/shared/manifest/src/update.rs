@@ -14,9 +14,9 @@ use model::{
 use crate::describe::stage;
 use crate::describe::template::{DAY, HOUR};
 use crate::leaf::amount::{COUNT_OR_PERCENT, Span};
-use crate::leaf::{BOOLEAN, OneOf};
-use crate::shape::Form;
+use crate::leaf::{BOOLEAN, OneOf, TEXT};
 use crate::shape::record::{Fields, Record, lens};
+use crate::shape::{Form, List};
 
 /// An update policy as written in a manifest.
 #[derive(Clone, Debug)]
@@ -115,6 +115,13 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
              starting. Otherwise that rollout tolerates exits until `healthyDeadline`.",
             BOOLEAN,
             lens!(rest.fail_fast),
+        )
+        .field(
+            "allowDowngrade",
+            "Volumes that an older image may use after a newer one, such as uploads, by their names or by their paths in \
+             the container. They do not keep a [release](../deploy/reference/releases.md#volumes) from being taken back.",
+            List { item: TEXT, min: 0, max: 256 },
+            lens!(rest.allow_downgrade),
         );
     Record::new(
         "Update",
@@ -174,7 +181,7 @@ impl WrittenPolicy {
             order,
             max_surge: self.max_surge.unwrap_or(surge),
             max_unavailable: self.max_unavailable.unwrap_or(unavailable),
-            ..self.rest
+            ..self.rest.clone()
         }
     }
 

@@ -106,13 +106,13 @@ impl Exposure {
     }
 }
 
-fn is_below(path: &str, prefix: &str) -> bool {
+pub(crate) fn is_below(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix.trim_end_matches('/'))
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Of two logins of one kind, the earlier one stays.
-fn with_guards_of(mut route: Route, earlier: &Route) -> Route {
+pub(crate) fn with_guards_of(mut route: Route, earlier: &Route) -> Route {
     if route.allow_from.is_empty() {
         route.allow_from.clone_from(&earlier.allow_from);
     } else if !earlier.allow_from.is_empty()
@@ -147,7 +147,7 @@ fn common_clients(one: &ListedRule, other: &ListedRule) -> Option<ListedRule> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Audience {
     /// `None`: all.
-    addresses: Option<Vec<AddressRange>>,
+    pub(crate) addresses: Option<Vec<AddressRange>>,
     /// The further checks, in words.
     logins: Vec<String>,
 }

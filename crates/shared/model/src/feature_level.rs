@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 24] = [
+    pub const FEATURES: [&str; 25] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -46,6 +46,7 @@ impl FeatureLevel {
         "containers, health checks and project files that behave as under Docker, lineages of backups, repairs, members \
          and their failover, DNS records of routes, SSH access",
         "releases that the cluster finishes, the inputs of built images, variables of projects",
+        "releases that govern their rollouts, changes by hand in the history, routes that change hands, `allowDowngrade`",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -172,6 +173,9 @@ impl FeatureLevel {
     pub const EXCLUSIVE_FOLDERS: FeatureLevel = FeatureLevel(24);
     /// `failover` of templates and namespaces, and reading files from other copies of a volume.
     pub const PROJECT_FAILOVER: FeatureLevel = FeatureLevel(24);
+    /// Releases that pause their rollouts or outlast a canary, the history of changes by hand, [`crate::Handover`] and
+    /// `allowDowngrade`. Only servers need this level.
+    pub const GOVERNING_RELEASES: FeatureLevel = FeatureLevel(25);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

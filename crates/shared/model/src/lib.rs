@@ -22,6 +22,8 @@ mod failover;
 pub mod feature_level;
 mod grants;
 mod group_membership;
+mod handover;
+mod history;
 mod hook;
 mod host_access;
 mod host_facts;
@@ -110,6 +112,8 @@ pub use failover::Failover;
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
 pub use group_membership::{GroupMembership, MemberStart};
+pub use handover::Handover;
+pub use history::{ChangeInHistory, LastRelease, ReplacedSettings};
 pub use hook::{Hook, HookKind, ObservedHooks};
 pub use host_access::{Device, HostAccess};
 pub use host_facts::{HostFacts, HostFeature, is_public};
@@ -162,8 +166,8 @@ pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use release::{
-    Atomic, Commit, FailureKind, LastRelease, Release, ReleaseChange, ReleaseFailure, ReleaseOptions,
-    ReleaseState, ReleasedService, ReplacedSettings, ReplacedValues,
+    Atomic, Commit, FailureKind, Release, ReleaseChange, ReleaseFailure, ReleaseOptions, ReleaseState,
+    ReleasedService, ReplacedValues,
 };
 pub use repairs::{Repairs, RestartUnhealthy};
 pub use replica::{Desired, Replica, StopReason};

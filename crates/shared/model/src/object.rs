@@ -175,6 +175,8 @@ pub struct ServiceDeclaration {
     pub stays_stopped: bool,
     /// The node for its pinned host paths that have none yet. Exclusive ones require it, and empty ones prefer it.
     pub folder_node: Option<Name>,
+    /// The services of its namespace that are pruned after the apply. They give up the routes that this one declares.
+    pub succeeds: Vec<Name>,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
     pub client_level: FeatureLevel,
 }
@@ -201,6 +203,7 @@ impl ServiceDeclaration {
             replaces: None,
             stays_stopped: false,
             folder_node: None,
+            succeeds: Vec::new(),
         }
     }
 

@@ -1,15 +1,13 @@
 //! A release: one deploy of a project, or of the manifests of one apply.
 //!
-//! A [`Release`] is stored before its changes, and the leader brings it to its end (`manager/src/releases`). Each
-//! service also records what its last apply has replaced ([`LastRelease`]), also for clients that store no release.
+//! A [`Release`] is stored before its changes, and the leader brings it to its end (`manager/src/releases`). Changes by
+//! hand have such a record too, which is over from the start. Together they are the history, and `history` says which
+//! of its entries an undo can take back.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Author, ContentId, Digest, Generation, Millis, Name, ObjectKey, RevisionNumber, ServiceKey, ServiceSpec,
+    Author, ContentId, Digest, FeatureLevel, Generation, Millis, Name, ObjectKey, RevisionNumber, ServiceKey,
     Timestamp, ValueSetKey,
 };
 
@@ -17,7 +15,8 @@ use crate::{
 pub struct Release {
     /// The index of its entry in the log.
     pub number: u64,
-    /// The declared services, and those that use a changed config or secret. Sorted by key, and never empty.
+    /// The declared services, and those that use a changed config or secret. Sorted by key. Only a change by hand can
+    /// have none.
     pub services: Vec<ReleasedService>,
     /// The existing configs and secrets that got other values.
     pub value_sets: Vec<ReplacedValues>,
@@ -33,6 +32,10 @@ pub struct Release {
     pub since: Timestamp,
     /// The objects that the leader could not take back or prune, with advice.
     pub remark: Option<String>,
+    /// Set if this is a change by hand, which is no release: its description, such as `scale from 2 to 3`.
+    pub by_hand: Option<String>,
+    /// Set once an atomic release has reached a manual pause: the time that its rollouts get after each promotion.
+    pub time_after_promotion: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub struct Commit {
     pub id: String,
     /// The committer's time, which orders the commits that a checkout does not know.
     pub at: Timestamp,
+    /// The first line of its message, with at most [`Commit::MAX_SUBJECT_BYTES`]. It may be empty.
+    pub subject: String,
 }
 
 /// The options of a release that is taken back as a whole if it fails.
@@ -61,20 +66,23 @@ pub struct Atomic {
 }
 
 /// ```text
-/// Running ─┬▶ Succeeded, AwaitsPromotion, Failed
-///          └▶ Failing ─┬▶ Failed, Stuck
-///                      └▶ TakingBack ─▶ TakenBack, Stuck
+/// AwaitsPromotion ◀─▶ Running ─▶ Succeeded, Failed
+///        └────────────┬──┘
+///                  Failing ─┬▶ Failed, Stuck
+///                           └▶ TakingBack ─▶ TakenBack, Stuck
 /// ```
 ///
-/// Another release can lead from `Running` and `Failing` to `Superseded`, and a user from any state to `Undone`.
+/// Another release can lead from the first three to `Superseded`, and a user from any state to `Undone`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseState {
+    /// An atomic release with a failure stays in this state only while it awaits a new image that has started on data.
     Running,
     /// The commands that take it back may be only partly in the log, so a new leader repeats them.
     Failing,
     TakingBack,
     Succeeded,
-    /// Its rollouts have reached a manual pause, from which users continue or abort each one.
+    /// Its rollouts have reached a manual pause, from which users continue or abort them. It is open only with
+    /// [`Release::time_after_promotion`].
     AwaitsPromotion,
     Superseded,
     /// It has failed, and is not atomic or has changed nothing that could be the cause.
@@ -150,9 +158,43 @@ impl Release {
         namespaces.is_none_or(|namespaces| self.named_namespaces().all(|name| namespaces.contains(name)))
     }
 
+    /// Returns the feature level that servers need to store it completely.
+    pub fn needs(&self) -> FeatureLevel {
+        let has_subject = self.options.commit.as_ref().is_some_and(|commit| !commit.subject.is_empty());
+        match has_subject || self.by_hand.is_some() || self.time_after_promotion.is_some() {
+            true => FeatureLevel::GOVERNING_RELEASES,
+            false => FeatureLevel::STORED_RELEASES,
+        }
+    }
+
+    /// Whether the leader has nothing more to do for it.
+    pub fn is_over(&self) -> bool {
+        use ReleaseState::*;
+        match self.state {
+            Running | Failing | TakingBack => false,
+            AwaitsPromotion => self.time_after_promotion.is_none(),
+            Succeeded | Superseded | Failed | TakenBack | Stuck | Undone => true,
+        }
+    }
+
     /// Returns when an atomic release stops waiting for its rollouts.
     pub fn deadline(&self) -> Option<Timestamp> {
-        Some(self.since + self.options.atomic.as_ref().filter(|_| !self.state.is_over())?.timeout)
+        use ReleaseState::*;
+        let timeout = self.options.atomic.as_ref()?.timeout;
+        match self.state {
+            Running => Some(self.since + self.time_after_promotion.unwrap_or(timeout)),
+            Failing | TakingBack => Some(self.since + timeout),
+            AwaitsPromotion | Succeeded | Superseded | Failed | TakenBack | Stuck | Undone => None,
+        }
+    }
+
+    pub fn failures(&self) -> impl Iterator<Item = (&ReleasedService, &ReleaseFailure)> {
+        self.services.iter().filter_map(|part| Some((part, part.failure.as_ref()?)))
+    }
+
+    /// Whether it has created every service that it has changed.
+    pub fn is_first(&self) -> bool {
+        self.changes().all(|part| part.change == ReleaseChange::Created)
     }
 
     /// Returns its commit, unless its services have returned to an earlier one, or another release has followed.
@@ -171,9 +213,13 @@ impl Release {
 
     /// Returns its failures and its remark as one text.
     pub fn reason(&self) -> String {
-        let describe =
-            |part: &ReleasedService| Some(format!("{} {}", part.key, part.failure.as_ref()?.reason));
-        Vec::from_iter(self.services.iter().filter_map(describe).chain(self.remark.clone())).join("; ")
+        let failures = self.failures().map(|(part, failure)| format!("{} {}", part.key, failure.reason));
+        Vec::from_iter(failures.chain(self.remark.clone())).join("; ")
+    }
+
+    /// Returns the name of its state in tables and JSON.
+    pub fn status(&self) -> &'static str {
+        if self.by_hand.is_some() && !self.state.is_back() { "by-hand" } else { self.state.as_str() }
     }
 }
 
@@ -185,6 +231,8 @@ impl Atomic {
 }
 
 impl Commit {
+    pub const MAX_SUBJECT_BYTES: usize = 200;
+
     /// Whether a text may be stored and printed as the id of a commit.
     pub fn is_id(text: &str) -> bool {
         text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
@@ -198,8 +246,9 @@ impl ReleasedService {
 }
 
 impl ReleaseState {
-    pub fn is_over(self) -> bool {
-        !matches!(self, ReleaseState::Running | ReleaseState::Failing | ReleaseState::TakingBack)
+    /// Whether the changes of the release were taken back, or are on their way back.
+    pub fn is_back(self) -> bool {
+        matches!(self, ReleaseState::TakingBack | ReleaseState::TakenBack | ReleaseState::Undone)
     }
 
     /// Returns the name in tables and JSON.
@@ -216,23 +265,4 @@ impl ReleaseState {
             ReleaseState::Undone => "undone",
         }
     }
-}
-
-/// The revision and settings that the last apply replaced in a service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastRelease {
-    /// The same for all services of one apply. Later ones have higher numbers.
-    pub number: u64,
-    /// The previous revision. `None` if the release has created the service.
-    pub from: Option<RevisionNumber>,
-    pub to: RevisionNumber,
-    /// `None` if the release has changed nothing but the template.
-    pub replaced: Option<Arc<ReplacedSettings>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplacedSettings {
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub spec: ServiceSpec,
 }

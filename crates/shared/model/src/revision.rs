@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    Deploy, Generation, Mount, ReplicaTemplate, RevisionNumber, Timestamp, exposure::Exposure,
+    Deploy, Generation, ReplicaTemplate, RevisionNumber, Timestamp, exposure::Exposure,
     quantity::debug_as_display,
 };
 
@@ -35,6 +35,8 @@ pub struct Revision {
     pub deploys: Vec<Deploy>,
     /// The routes and rules with which it ran last. `None` while it is the declared revision.
     pub exposure: Option<Exposure>,
+    /// Whether its release was taken back, and it has not been rolled out since. An undo returns to it only by its number.
+    pub is_taken_back: bool,
 }
 
 /// The result of the rollouts to a revision.
@@ -62,21 +64,10 @@ impl Revision {
         Vec::from_iter(digest.into_iter().chain(commit)).join(", ")
     }
 
-    /// Whether a container keeps what it writes, and has another image in an earlier revision.
-    pub fn shares_data_with_other_image(&self, earlier: &Revision) -> bool {
-        let mut writers = self.template.containers().filter(|new| new.mounts.iter().any(Mount::keeps_writes));
-        writers.any(|new| {
-            earlier
-                .template
-                .containers()
-                .any(|old| old.name == new.name && old.image.digest != new.image.digest)
-        })
-    }
-
     /// Returns the stable revision that was deployed last. An undo is a deploy too, so this need not have the highest
     /// number.
     pub fn last_stable<'a>(among: impl IntoIterator<Item = &'a Revision>) -> Option<RevisionNumber> {
-        let stable = among.into_iter().filter(|revision| revision.status == RevisionStatus::Stable);
+        let stable = among.into_iter().filter(|it| it.status == RevisionStatus::Stable && !it.is_taken_back);
         let last =
             stable.max_by_key(|revision| (revision.deploys.last().map(|deploy| deploy.at), revision.number));
         last.map(|revision| revision.number)

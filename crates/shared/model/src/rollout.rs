@@ -58,6 +58,8 @@ pub enum PauseCause {
     /// The replicas are ready, but answer with errors.
     ErrorRate,
     User,
+    /// Another service of its atomic release has failed. This says nothing about its own revision.
+    Release,
 }
 
 impl RolloutPhase {
@@ -135,4 +137,9 @@ pub fn without_secrets(template: &ReplicaTemplate) -> ReplicaTemplate {
     let uses = template.containers_mut().flat_map(|container| container.value_refs_mut());
     uses.filter(|used| used.kind == ValueSetKind::Secret).for_each(|used| used.content = None);
     template
+}
+
+/// Returns a template without the parts that change when the same release is restarted or gets new secrets.
+pub fn as_released(template: &ReplicaTemplate) -> ReplicaTemplate {
+    ReplicaTemplate { restart_nonce: 0, ..without_secrets(template) }
 }

@@ -7,10 +7,11 @@ use std::{
 };
 
 use crate::{
-    AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
-    ImageVolumes, Instruction, LastRelease, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules,
-    Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs,
-    Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger, Version, exposure::Exposure,
+    AllowRule, AwaitedRun, BackupPolicy, CheckTimings, ContainerSpec, CountOrPercent, FeatureLevel,
+    Generation, ImageVolumes, Instruction, LastRelease, Millis, Mode, Mount, Name, NodeLoss, OnDrain,
+    Overlap, PlacementRules, Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause,
+    RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger, Version,
+    exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -247,6 +248,7 @@ impl ServiceSpec {
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),
+            (!update.allow_downgrade.is_empty(), FeatureLevel::GOVERNING_RELEASES),
         ];
         let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));
         used.chain([access, mode, placement.needs()]).fold(template.needs(), FeatureLevel::max)
@@ -337,7 +339,30 @@ pub struct UpdatePolicy {
     pub await_upgrades: bool,
     /// Whether a second exit also fails the first rollout, unless a service in `depends_on_start` is starting.
     pub fail_fast: bool,
+    /// The volumes, folders and NFS exports that older images may use after newer ones, by their names or mount paths.
+    pub allow_downgrade: Vec<String>,
     pub strategy: Strategy,
+}
+
+impl UpdatePolicy {
+    /// Whether a program can change the data of a mount in a way that an older image does not understand.
+    pub fn may_upgrade(&self, mount: &Mount) -> bool {
+        let is_meant =
+            |text: &String| mount.is_volume_called(text) || mount.target() == text.trim_end_matches('/');
+        mount.keeps_writes() && !self.allow_downgrade.iter().any(is_meant)
+    }
+
+    /// Iterates over such mounts in the containers of `new` that have another image in `earlier`.
+    pub fn upgraded_mounts<'a>(
+        &'a self,
+        new: &'a ReplicaTemplate,
+        earlier: &'a ReplicaTemplate,
+    ) -> impl Iterator<Item = &'a Mount> {
+        let has_other_image = |new: &&ContainerSpec| {
+            earlier.containers().any(|old| old.name == new.name && old.image.digest != new.image.digest)
+        };
+        new.containers().filter(has_other_image).flat_map(|new| &new.mounts).filter(|it| self.may_upgrade(it))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -373,6 +398,7 @@ impl Default for UpdatePolicy {
             on_failure: OnFailure::Rollback,
             await_upgrades: false,
             fail_fast: false,
+            allow_downgrade: Vec::new(),
             strategy: Strategy::Rolling,
         }
     }

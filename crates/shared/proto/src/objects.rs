@@ -65,6 +65,7 @@ impl From<&ServiceDeclaration> for v1::ServiceDeclaration {
             replaces_revision: service.replaces.map(|number| number.0),
             stays_stopped: service.stays_stopped,
             folder_node: service.folder_node.as_ref().map(ToString::to_string),
+            succeeds: service.succeeds.iter().map(ToString::to_string).collect(),
             amendment: service.amendment.as_ref().map(amendment),
             client_level: service.is_copy().then_some(service.client_level.0),
         }
@@ -161,6 +162,12 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
         replaces: wire.replaces_revision.map(RevisionNumber),
         stays_stopped: wire.stays_stopped,
         folder_node: wire.folder_node.as_deref().map(model::Name::new).transpose().map_err(text)?,
+        succeeds: wire
+            .succeeds
+            .iter()
+            .map(|name| model::Name::new(name))
+            .collect::<Result<_, _>>()
+            .map_err(text)?,
         amendment: wire
             .amendment
             .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),

@@ -9,6 +9,7 @@ pub fn to_wire(cause: PauseCause) -> i32 {
         PauseCause::Failure => v1::PauseCause::Unspecified,
         PauseCause::ErrorRate => v1::PauseCause::ErrorRate,
         PauseCause::User => v1::PauseCause::User,
+        PauseCause::Release => v1::PauseCause::Release,
     })
 }
 
@@ -16,6 +17,7 @@ pub fn from_wire(cause: v1::PauseCause, reason: &str) -> PauseCause {
     match cause {
         v1::PauseCause::ErrorRate => PauseCause::ErrorRate,
         v1::PauseCause::User => PauseCause::User,
+        v1::PauseCause::Release => PauseCause::Release,
         v1::PauseCause::Unspecified if reason.starts_with("too many 5xx responses") => PauseCause::ErrorRate,
         v1::PauseCause::Unspecified if reason == "by a user" => PauseCause::User,
         v1::PauseCause::Unspecified => PauseCause::Failure,

@@ -28,6 +28,8 @@ table::conversions! {
         state: value(v1::ReleaseState),
         since as since_unix_ms: newtype(Timestamp),
         remark: same,
+        by_hand: same,
+        time_after_promotion as time_after_promotion_ms: optional_newtype(Millis),
     }
     ReleaseOptions as v1::ReleaseOptions {
         commit: optional,
@@ -36,6 +38,7 @@ table::conversions! {
     Commit as v1::release_options::Commit {
         id: same,
         at as at_unix_ms: newtype(Timestamp),
+        subject: same,
     }
     Atomic as v1::release_options::Atomic {
         timeout as timeout_ms: newtype(Millis),
@@ -54,6 +57,12 @@ table::conversions! {
     ReleaseFailure as v1::ReleaseFailure {
         kind: value(v1::FailureKind),
         reason: same,
+    }
+    model::Handover as v1::Handover {
+        from: required,
+        to: required,
+        generation: newtype(Generation),
+        route: required,
     }
     ReplacedValues as v1::ReplacedValues {
         set: required,

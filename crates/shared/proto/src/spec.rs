@@ -115,6 +115,7 @@ table::conversions! {
         on_failure: value(v1::OnFailure),
         await_upgrades: same,
         fail_fast: same,
+        allow_downgrade: same,
         strategy: oneof,
     }
 }

@@ -64,6 +64,12 @@ table::conversions! {
             |replaced| replaced.as_deref().map(Into::into),
             |wire| wire.map(ReplacedSettings::try_from).transpose()?.map(Into::into),
         ),
+        replicas: same,
+        is_rotation: same,
+        earlier: with(
+            |earlier| earlier.as_deref().map(|record| Box::new(record.into())),
+            |wire| wire.map(|record| LastRelease::try_from(*record)).transpose()?.map(Into::into),
+        ),
     }
 
     ReplacedSettings as v1::ReplacedSettings {
@@ -157,6 +163,7 @@ table::conversions! {
         created_at as created_at_unix_ms: newtype(Timestamp),
         deploys: list,
         exposure: optional,
+        is_taken_back: same,
     }
 
     Replica as v1::Replica {

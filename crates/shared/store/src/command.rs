@@ -64,6 +64,8 @@ pub enum Command {
     Routing { change: RoutingChange, at: Timestamp },
     /// A user begins a release, whose changes follow in the log, or the leader records its progress.
     PutRelease(model::Release),
+    /// The leader replaces the handovers of a namespace, before the commands that change its routes.
+    PutHandovers { namespace: Name, handovers: Vec<model::Handover> },
     /// The leader replaces the outbox of a receiver.
     PutOutbox(model::Outbox),
     /// A user or the leader changes the destination, or requests or records backups and restores.
@@ -180,7 +182,8 @@ impl Command {
             Command::DeleteNamespace { .. } => FeatureLevel::NETWORK_POLICY,
             Command::ClearNamespace { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             Command::Volumes { change, .. } => change.needs(),
-            Command::PutRelease(_) => FeatureLevel::STORED_RELEASES,
+            Command::PutRelease(release) => release.needs(),
+            Command::PutHandovers { .. } => FeatureLevel::GOVERNING_RELEASES,
             Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
             Command::Backups { change, .. } => change.needs(),
             Command::CheckNode { running: Some(running), .. }
@@ -222,6 +225,7 @@ impl Command {
             | Command::Raise { .. }
             | Command::NameImages { .. }
             | Command::PushImage(_)
+            | Command::PutHandovers { .. }
             | Command::PutOutbox(_)
             | Command::Trust(_) => None,
         }
@@ -462,6 +466,7 @@ impl Step {
     fn needs(&self) -> FeatureLevel {
         match self {
             Step::Stop { reason: StopReason::VolumesCopied, .. } => FeatureLevel::VOLUMES,
+            Step::Pause { cause: model::PauseCause::Release, .. } => FeatureLevel::GOVERNING_RELEASES,
             Step::Scripts(_) => FeatureLevel::SCRIPTS,
             Step::Instruct(_) => FeatureLevel::COMPOSE_SEMANTICS,
             Step::Repair { .. } => FeatureLevel::REPAIRS,

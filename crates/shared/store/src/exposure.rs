@@ -76,7 +76,7 @@ impl State {
     }
 
     /// Returns the declared routes with the guards of earlier revisions, followed by the removed routes that these need.
-    pub fn routes_in_force(&self, service: &Service) -> Vec<RouteInForce> {
+    pub(crate) fn guarded_routes(&self, service: &Service) -> Vec<RouteInForce> {
         let declared = |route: &Route| RouteInForce {
             route: route.clone(),
             has_earlier_guards: false,
@@ -156,7 +156,7 @@ impl State {
             closed: one.route.closed || one.withheld.contains(&service.revision),
             ..one.route
         };
-        let routes = self.routes_in_force(service).into_iter().map(route).collect();
+        let routes = self.guarded_routes(service).into_iter().map(route).collect();
         ServiceSpec { routes, ..service.spec.to_inner() }.preview_routes().collect()
     }
 

@@ -17,6 +17,7 @@ pub mod command;
 mod companions;
 mod exposure;
 mod grants;
+mod handovers;
 mod image_holders;
 mod image_locations;
 mod image_names;

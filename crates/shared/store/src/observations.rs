@@ -237,7 +237,8 @@ impl Observations {
         let Some(template) = state.template_of(replica) else { return false };
         let is_started =
             replica.run.is_none() && replica.node.is_some() && replica.desired == Desired::Running;
-        if !is_started || !template.mounts().any(Mount::keeps_writes) {
+        let may_upgrade = |mount: &Mount| service.spec.update.may_upgrade(mount);
+        if !is_started || !template.mounts().any(may_upgrade) {
             return false;
         }
         let Some(seen) = self.replica(replica.id) else { return true };
@@ -250,7 +251,7 @@ impl Observations {
             })
         };
         let has_starting_writer = template.containers().zip(&seen.containers).any(|(spec, container)| {
-            spec.mounts.iter().any(Mount::keeps_writes)
+            spec.mounts.iter().any(may_upgrade)
                 && matches!(container.state, ContainerState::Running { ready: false, .. })
         });
         let has_failed = seen.containers.last().is_some_and(has_exited)

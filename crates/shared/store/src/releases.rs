@@ -1,8 +1,12 @@
-//! The stored releases. Those that have ended are kept as a history, within two limits.
+//! The history: the stored releases and changes by hand. Each kind has its own two limits, so neither displaces the other.
 
 use std::sync::Arc;
 
-use model::{Name, Release, ReleaseState, ServiceKey};
+use model::{
+    FeatureLevel, LastRelease, Name, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber,
+    Service, ServiceKey,
+    rollout::{as_released, without_secrets},
+};
 
 use crate::{Changes, Outcome, State};
 
@@ -16,9 +20,14 @@ impl State {
         self.releases.get(&number)
     }
 
+    /// Iterates over all releases and changes by hand, the oldest first.
+    pub fn history(&self) -> impl DoubleEndedIterator<Item = &Arc<Release>> {
+        self.releases.values()
+    }
+
     /// Iterates over all releases, the oldest first.
     pub fn releases(&self) -> impl DoubleEndedIterator<Item = &Arc<Release>> {
-        self.releases.values()
+        self.history().filter(|release| release.by_hand.is_none())
     }
 
     pub fn open_releases(&self) -> impl DoubleEndedIterator<Item = &Arc<Release>> {
@@ -47,11 +56,18 @@ impl State {
     }
 
     pub(crate) fn put_release(&mut self, release: Release) -> (Outcome, Changes) {
-        if self.release(release.number).is_none() {
-            for old in Vec::from_iter(self.superseded_by(&release).cloned()) {
-                self.insert_release(old.with_state(ReleaseState::Superseded, release.since));
+        match self.release(release.number).map(|known| known.state) {
+            None => {
+                let superseded = self.superseded_by(&release).filter(|_| release.by_hand.is_none());
+                for old in Vec::from_iter(superseded.cloned()) {
+                    self.insert_release(old.with_state(ReleaseState::Superseded, release.since));
+                }
+                self.make_room_for(&release);
             }
-            self.make_room_for(&release);
+            Some(before) if !before.is_back() && self.level >= FeatureLevel::GOVERNING_RELEASES => {
+                self.mark_taken_back(&release);
+            }
+            Some(_) => {}
         }
         // Their rollouts may have waited for the commands of an earlier release.
         let services = release.services.iter().map(|part| part.key.clone()).collect();
@@ -60,22 +76,77 @@ impl State {
     }
 
     pub(crate) fn insert_release(&mut self, release: Release) {
-        match release.state.is_over() {
+        match release.is_over() {
             true => self.open_releases.remove(&release.number),
             false => self.open_releases.insert(release.number),
         };
         self.releases.insert(release.number, Arc::new(release));
     }
 
+    /// Marks the revisions of a release that is back and of those that it has absorbed, also as they are after a restart
+    /// or with new secrets. A revision that a later release has deployed belongs to that one.
+    fn mark_taken_back(&mut self, release: &Release) {
+        if !release.state.is_back() {
+            return;
+        }
+        let absorbed = release.absorbed.iter().filter_map(|number| self.release(*number)).map(Arc::as_ref);
+        let mut marked = Vec::new();
+        for part in absorbed.chain([release]).flat_map(Release::changes) {
+            let code = |number| Some(as_released(&self.revision(&part.key, number)?.template));
+            let Some(runs) = self.service(&part.key).map(|service| service.revision) else { continue };
+            let later = self.releases().filter(|later| later.number > release.number);
+            let kept =
+                Vec::from_iter(later.filter_map(|it| Some(it.service(&part.key)?.revision)).chain([runs]));
+            let released = code(part.revision)
+                .filter(|released| kept.iter().all(|it| code(*it).as_ref() != Some(released)));
+            let is_meant = |number| number == part.revision || released.is_some() && code(number) == released;
+            let revisions =
+                self.revisions(&part.key).filter(|it| is_meant(it.number) && !kept.contains(&it.number));
+            marked.extend(revisions.map(|revision| (part.key.clone(), revision.number)));
+        }
+        marked.into_iter().for_each(|(key, number)| self.set_taken_back(&key, number, true));
+    }
+
+    pub(crate) fn set_taken_back(&mut self, key: &ServiceKey, number: RevisionNumber, is_taken_back: bool) {
+        if let Some(revision) = self.revision(key, number).filter(|it| it.is_taken_back != is_taken_back) {
+            self.add_revision(key, Revision { is_taken_back, ..Revision::clone(revision) });
+        }
+    }
+
+    /// See [`LastRelease::is_rotation`].
+    pub(crate) fn is_rotation(&self, key: &ServiceKey, record: &LastRelease) -> bool {
+        let template = |number| -> Option<ReplicaTemplate> {
+            Some(without_secrets(&self.revision(key, number)?.template))
+        };
+        self.release(record.number).is_none_or(|entry| entry.by_hand.is_some())
+            && record.replaced.is_none()
+            && record.from.is_some_and(|from| from != record.to && template(from) == template(record.to))
+    }
+
+    /// Adds the marks that servers below [`FeatureLevel::GOVERNING_RELEASES`] have not stored.
+    pub(crate) fn complete_history(&mut self) {
+        for release in self.releases.clone().values() {
+            self.mark_taken_back(release);
+        }
+        for service in self.services.clone().values() {
+            if let Some(last) = service.last_release.clone().filter(|it| self.is_rotation(&service.key, it)) {
+                let last_release = Some(LastRelease { is_rotation: true, ..last });
+                self.put_service(Service { last_release, ..Service::clone(service) });
+            }
+        }
+    }
+
     /// A release counts for the namespace of its first service.
     fn make_room_for(&mut self, new: &Release) {
         let (mut in_namespace, mut services) = (1, new.services.len());
-        for old in self.releases.clone().values().rev() {
+        for old in
+            self.releases.clone().values().rev().filter(|old| old.by_hand.is_some() == new.by_hand.is_some())
+        {
             let is_neighbour = old.named_namespaces().next() == new.named_namespaces().next();
             in_namespace += usize::from(is_neighbour);
-            services += old.services.len();
+            services += old.services.len().max(1);
             let is_surplus = is_neighbour && in_namespace > State::MAX_RELEASES_PER_NAMESPACE;
-            if old.state.is_over() && (is_surplus || services > MAX_RELEASED_SERVICES) {
+            if old.is_over() && (is_surplus || services > MAX_RELEASED_SERVICES) {
                 self.releases.remove(&old.number);
             }
         }

@@ -50,6 +50,7 @@ pub enum Stored<'a> {
     KeptZone(&'a model::KeptZone),
     ReplacedImage(&'a PushedImage),
     Release(&'a model::Release),
+    Handover(&'a model::Handover),
     Outbox(&'a model::Outbox),
     BackupDestination(&'a model::BackupDestination),
     BackupRecord(&'a model::BackupSubject, &'a model::BackupRecord),
@@ -95,6 +96,7 @@ pub struct Objects {
     pub issuer_accounts: Vec<IssuerAccount>,
     pub kept_zones: Vec<model::KeptZone>,
     pub releases: Vec<model::Release>,
+    pub handovers: Vec<model::Handover>,
     pub outboxes: Vec<model::Outbox>,
     pub backup_destination: Option<model::BackupDestination>,
     pub backup_records: Vec<(model::BackupSubject, model::BackupRecord)>,
@@ -136,6 +138,7 @@ impl State {
             routing: Routing { settings: proxy, certificates, accounts, kept_zones },
             outboxes,
             releases,
+            handovers,
             backups,
             after_restore,
             // The header of a snapshot contains these.
@@ -190,6 +193,7 @@ impl State {
             .chain((**after_restore != Default::default()).then_some(Stored::AfterRestore(after_restore)))
             .chain(volumes.expiring().map(Stored::ExpiringCopy))
             .chain(releases.values().map(|release| Stored::Release(release)))
+            .chain(handovers.iter().map(Stored::Handover))
     }
 
     /// Restores a state from the objects of a snapshot and builds the indexes.
@@ -230,6 +234,7 @@ impl State {
             kept_zones,
             outboxes,
             releases,
+            handovers,
             backup_destination,
             backup_records,
             after_restore,
@@ -291,6 +296,7 @@ impl State {
         state.receivers = receivers.into_iter().map(|one| (one.key.clone(), Arc::new(one))).collect();
         state.outboxes = outboxes.into_iter().map(|one| (one.receiver.clone(), Arc::new(one))).collect();
         releases.into_iter().for_each(|release| state.insert_release(release));
+        state.handovers = Arc::new(handovers);
         state.trust = trust.map(Arc::new);
         state.backups = crate::Backups {
             destination: backup_destination.map(Arc::new),

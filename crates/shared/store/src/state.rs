@@ -54,6 +54,7 @@ pub struct State {
     pub(crate) after_restore: Arc<model::AfterRestore>,
     pub(crate) outboxes: OrdMap<model::ReceiverKey, Arc<model::Outbox>>,
     pub(crate) releases: OrdMap<u64, Arc<model::Release>>,
+    pub(crate) handovers: Arc<Vec<model::Handover>>,
     pub(crate) decided_at: Option<Timestamp>,
     // Indexes, derived from the fields above. Only the functions that write those objects update them.
     pub(crate) by_service: OrdSet<(ServiceKey, Slot, ReplicaId)>,

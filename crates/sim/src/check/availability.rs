@@ -193,6 +193,7 @@ fn kind(command: &Command) -> String {
         Command::Raise { to } => format!("{to} is in use"),
         Command::NameImages { names } => format!("{} image name(s)", names.len()),
         Command::PushImage(change) => format!("{change:?}"),
+        Command::PutHandovers { handovers, .. } => format!("{} handover(s)", handovers.len()),
         Command::PutRelease(release) => {
             format!("release {} is {:?} {}", release.number, release.state, release.reason())
         }

@@ -25,6 +25,8 @@ pub struct StatusQuery {
     pub only_events: bool,
     /// Includes the releases of the services, from this number on.
     pub releases_from: Option<u64>,
+    /// Includes the changes by hand among those.
+    pub changes_by_hand: bool,
 }
 
 impl StatusQuery {
@@ -52,6 +54,7 @@ impl StatusQuery {
             node: None,
             only_events: false,
             releases_from: None,
+            changes_by_hand: false,
         }
     }
 
@@ -74,6 +77,11 @@ impl StatusQuery {
         StatusQuery { only_events: true, releases_from: Some(0), ..self }
     }
 
+    /// Includes all releases and changes by hand.
+    pub fn with_history(self) -> StatusQuery {
+        StatusQuery { releases_from: Some(0), changes_by_hand: true, ..self }
+    }
+
     pub fn request(&self) -> v1::StatusRequest {
         v1::StatusRequest {
             services: self.services.clone(),
@@ -84,6 +92,7 @@ impl StatusQuery {
             on_node: self.node.clone(),
             only_events: self.only_events,
             releases_from: self.releases_from,
+            changes_by_hand: self.changes_by_hand,
         }
     }
 }

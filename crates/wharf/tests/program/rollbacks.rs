@@ -42,6 +42,7 @@ fn rolled_back(available: u32) -> v1::ServiceStatus {
     (found.revision, found.spec.template) = (back_to, template("app:2").into());
     let revision = |number: u8, status| {
         v1::Revision::from(&Revision {
+            is_taken_back: false,
             exposure: None,
             number: RevisionNumber(number.into()),
             hash: RevisionHash([number; 32]),

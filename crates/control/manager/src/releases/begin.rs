@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    FeatureLevel, ObjectKey, Release, ReleaseChange, ReleaseOptions, ReleaseState, ReleasedService,
+    Commit, FeatureLevel, ObjectKey, Release, ReleaseChange, ReleaseOptions, ReleaseState, ReleasedService,
     ReplacedValues, Service, Timestamp,
 };
 use store::{Outcome, State};
@@ -25,6 +25,20 @@ impl<C: Codec> Manager<C> {
     /// Returns the number for the apply that is being handled: the index of its first entry in the log.
     pub(crate) fn next_release(&self) -> Option<u64> {
         (self.proposed_state().level() >= FeatureLevel::RELEASES).then(|| self.next_index())
+    }
+
+    /// Makes the subject of a commit a short line, or omits it while older servers could not store it.
+    pub(crate) fn storable(&self, mut options: ReleaseOptions) -> ReleaseOptions {
+        let is_stored = self.proposed_state().level() >= FeatureLevel::GOVERNING_RELEASES;
+        if let Some(Commit { subject, .. }) = &mut options.commit {
+            subject.truncate(subject.floor_char_boundary(if is_stored {
+                Commit::MAX_SUBJECT_BYTES
+            } else {
+                0
+            }));
+            *subject = subject.replace(char::is_control, " ");
+        }
+        options
     }
 
     /// Refuses an apply whose client has compared its commit with one that is no longer the newest.
@@ -102,6 +116,8 @@ impl<C: Codec> Manager<C> {
             state: ReleaseState::Running,
             since: now,
             remark: None,
+            by_hand: None,
+            time_after_promotion: None,
         }
     }
 

@@ -218,5 +218,5 @@ fn has_newer_data(state: &State, service: &Service, earlier: &Revision) -> bool 
         || state
             .replicas_of(&service.key)
             .any(|it| it.revision == present.number && it.node.is_some() && it.desired != Desired::Prepared);
-    has_started && present.shares_data_with_other_image(earlier)
+    has_started && service.spec.update.upgraded_mounts(&present.template, &earlier.template).next().is_some()
 }

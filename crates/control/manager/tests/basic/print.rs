@@ -144,6 +144,7 @@ impl Printer {
         match command {
             Command::Apply(apply) => format!("apply {}", apply.service),
             Command::PutRelease(release) => crate::releases::described(release),
+            Command::PutHandovers { handovers, .. } => format!("{} handovers", handovers.len()),
             Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
             Command::Backups { .. } => "backups".to_owned(),
             Command::CheckNode { .. } => "check a node".to_owned(),

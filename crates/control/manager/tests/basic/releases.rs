@@ -27,7 +27,7 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
                 pruned_services: Vec::from_iter(value("prune=").map(key)),
                 pruned_sets: Vec::new(),
             });
-            let commit = Some(Commit { id: (*commit).to_owned(), at: Timestamp(0) });
+            let commit = Some(Commit { id: (*commit).to_owned(), at: Timestamp(0), subject: String::new() });
             Request::Release {
                 declarations: declared.split(|word| *word == "+").map(read_object).collect(),
                 options: ReleaseOptions { commit, atomic },

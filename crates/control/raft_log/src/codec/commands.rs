@@ -95,6 +95,10 @@ table::oneofs! {
             at as at_unix_ms: newtype(Timestamp),
         } => ChangeVolumes(v1::VolumeChange) in "change_volumes",
         PutRelease(release: message) => PutRelease in "put_release",
+        PutHandovers {
+            namespace: parsed,
+            handovers: list,
+        } => PutHandovers(command::PutHandovers) in "put_handovers",
         PutOutbox(outbox: message) => PutOutbox in "put_outbox",
         Backups {
             change as kind: oneof,

@@ -84,6 +84,7 @@ fn encoding_of_snapshots_is_stable() {
     check("snapshot-outbox", outbox::state(), encode_snapshot, decode_snapshot);
     check("snapshot-receivers", receivers::state(), encode_snapshot, decode_snapshot);
     check("snapshot-releases", releases::state(), encode_snapshot, decode_snapshot);
+    check("snapshot-handovers", releases::state_with_handover(), encode_snapshot, decode_snapshot);
     check("snapshot-routes", routes::state(), encode_snapshot, decode_snapshot);
     check("snapshot-runs", runs::state(), encode_snapshot, decode_snapshot);
     check("snapshot-time", values::state_with_time(), encode_snapshot, decode_snapshot);

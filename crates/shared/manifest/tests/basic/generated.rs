@@ -286,6 +286,7 @@ fn update(replicas: u32, only_stop_first: bool) -> BoxedStrategy<UpdatePolicy> {
                     on_failure,
                     await_upgrades: min_ready.0 % 3 == 0,
                     fail_fast: min_ready.0 % 7 < 3,
+                    allow_downgrade: Vec::from_iter((min_ready.0 % 11 < 3).then(|| "/uploads".to_owned())),
                     watch: Millis::from_secs(min_ready.0 % 3 * 10),
                     strategy: model::Strategy::Rolling,
                 }

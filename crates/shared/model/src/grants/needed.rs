@@ -124,6 +124,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         on_failure: _,
         await_upgrades: _,
         fail_fast: _,
+        allow_downgrade: _,
         strategy: _,
     } = update;
     for AllowRule { from: _, ports: _ } in rules {}

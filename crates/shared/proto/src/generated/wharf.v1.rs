@@ -284,6 +284,9 @@ pub struct UpdatePolicy {
     /// Whether start-first still applies once a volume that is created by the first write exists.
     #[prost(bool, tag = "16")]
     pub overlaps_with_data: bool,
+    /// The volumes that older images may use after newer ones, by their names or mount paths. Since feature level 25.
+    #[prost(string, repeated, tag = "17")]
+    pub allow_downgrade: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Absent: a rolling update.
     #[prost(oneof = "update_policy::Strategy", tags = "8, 9")]
     pub strategy: ::core::option::Option<update_policy::Strategy>,
@@ -2009,6 +2012,9 @@ pub struct Revision {
     /// The routes and rules with which it ran last. Absent while it is the declared revision.
     #[prost(message, optional, tag = "10")]
     pub exposure: ::core::option::Option<Exposure>,
+    /// Whether its release was taken back, and it has not been rolled out since. Since feature level 25.
+    #[prost(bool, tag = "11")]
+    pub is_taken_back: bool,
     #[prost(oneof = "revision::Status", tags = "6, 7, 8")]
     pub status: ::core::option::Option<revision::Status>,
 }
@@ -3100,6 +3106,15 @@ pub struct Release {
     /// Absent if the apply has changed nothing but the template.
     #[prost(message, optional, tag = "4")]
     pub replaced: ::core::option::Option<ReplacedSettings>,
+    /// The number of replicas that the apply has set. This field and the next two are present since feature level 25.
+    #[prost(uint32, optional, tag = "5")]
+    pub replicas: ::core::option::Option<u32>,
+    /// Whether a user has only set secrets.
+    #[prost(bool, tag = "6")]
+    pub is_rotation: bool,
+    /// The record of the apply before this one.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub earlier: ::core::option::Option<::prost::alloc::boxed::Box<Release>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplacedSettings {
@@ -3189,6 +3204,8 @@ pub enum PauseCause {
     Unspecified = 0,
     ErrorRate = 1,
     User = 2,
+    /// Another service of its atomic release has failed. Since feature level 25.
+    Release = 3,
 }
 impl PauseCause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3200,6 +3217,7 @@ impl PauseCause {
             Self::Unspecified => "PAUSE_CAUSE_UNSPECIFIED",
             Self::ErrorRate => "PAUSE_CAUSE_ERROR_RATE",
             Self::User => "PAUSE_CAUSE_USER",
+            Self::Release => "PAUSE_CAUSE_RELEASE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3208,6 +3226,7 @@ impl PauseCause {
             "PAUSE_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
             "PAUSE_CAUSE_ERROR_RATE" => Some(Self::ErrorRate),
             "PAUSE_CAUSE_USER" => Some(Self::User),
+            "PAUSE_CAUSE_RELEASE" => Some(Self::Release),
             _ => None,
         }
     }
@@ -6914,6 +6933,12 @@ pub struct StoredRelease {
     /// The objects that the leader could not take back or prune.
     #[prost(string, optional, tag = "11")]
     pub remark: ::core::option::Option<::prost::alloc::string::String>,
+    /// The description of a change by hand, which is no release. Since feature level 25.
+    #[prost(string, optional, tag = "12")]
+    pub by_hand: ::core::option::Option<::prost::alloc::string::String>,
+    /// Present once an atomic release has reached a manual pause, in which it then stays open. Since feature level 25.
+    #[prost(uint64, optional, tag = "13")]
+    pub time_after_promotion_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReleaseOptions {
@@ -6932,6 +6957,9 @@ pub mod release_options {
         /// The committer's time.
         #[prost(uint64, tag = "2")]
         pub at_unix_ms: u64,
+        /// The first line of its message. Since feature level 25.
+        #[prost(string, tag = "3")]
+        pub subject: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Atomic {
@@ -6983,6 +7011,20 @@ pub struct ReplacedValues {
     /// Its content before the release.
     #[prost(fixed64, tag = "2")]
     pub earlier: u64,
+}
+/// Requests that a service answers until their new service has been rolled out. Since feature level 25.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Handover {
+    #[prost(message, optional, tag = "1")]
+    pub from: ::core::option::Option<ServiceKey>,
+    #[prost(message, optional, tag = "2")]
+    pub to: ::core::option::Option<ServiceKey>,
+    /// The generation of `to` whose rollout is awaited.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// The route of `from` meanwhile.
+    #[prost(message, optional, tag = "4")]
+    pub route: ::core::option::Option<Route>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -7116,12 +7158,20 @@ impl FailureKind {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72, 73, 80"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72, 73, 80, 90"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
 pub mod command {
+    /// Replaces the handovers of a namespace.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct PutHandovers {
+        #[prost(string, tag = "1")]
+        pub namespace: ::prost::alloc::string::String,
+        #[prost(message, repeated, tag = "2")]
+        pub handovers: ::prost::alloc::vec::Vec<super::Handover>,
+    }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct PutNamespace {
         #[prost(string, tag = "1")]
@@ -7415,6 +7465,8 @@ pub mod command {
         /// Replaces any other release with the same number.
         #[prost(message, tag = "80")]
         PutRelease(super::StoredRelease),
+        #[prost(message, tag = "90")]
+        PutHandovers(PutHandovers),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -7782,7 +7834,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75, 80, 81"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74, 75, 80, 81, 90"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -7911,6 +7963,8 @@ pub mod snapshot_record {
         /// A built image whose tag has moved.
         #[prost(message, tag = "81")]
         ReplacedImage(super::PushedImage),
+        #[prost(message, tag = "90")]
+        Handover(super::Handover),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -9023,6 +9077,10 @@ pub struct ServiceDeclaration {
     /// The name of the node for pinned host paths that have none yet. Exclusive ones require it, and empty ones prefer it.
     #[prost(string, optional, tag = "23")]
     pub folder_node: ::core::option::Option<::prost::alloc::string::String>,
+    /// The services of its namespace that the client prunes after the apply. They give up the routes that this one declares.
+    /// Servers below feature level 25 ignore it.
+    #[prost(string, repeated, tag = "24")]
+    pub succeeds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {
@@ -9452,6 +9510,9 @@ pub struct UndoRelease {
     /// Allows older images to start on data that newer ones have written.
     #[prost(bool, tag = "2")]
     pub downgrade: bool,
+    /// The release counts as failed, and the leader watches its way back. Servers below feature level 25 ignore it.
+    #[prost(bool, tag = "3")]
+    pub abort: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UndoResponse {
@@ -9812,6 +9873,9 @@ pub struct StatusRequest {
     /// Includes the releases of the requested services, from this number on.
     #[prost(uint64, optional, tag = "10")]
     pub releases_from: ::core::option::Option<u64>,
+    /// Includes the changes by hand among the releases.
+    #[prost(bool, tag = "11")]
+    pub changes_by_hand: bool,
     #[prost(oneof = "status_request::Services", tags = "1, 2, 3")]
     pub services: ::core::option::Option<status_request::Services>,
 }

@@ -183,7 +183,10 @@ impl State {
         let Some((newer, _)) =
             self.reported_specs(&service.key).find(|(newer, _)| newer.revision == revision)
         else {
-            return route.port_in(declared, &self.revision(&service.key, revision)?.template.ports);
+            let ports = &self.revision(&service.key, revision)?.template.ports;
+            // The spec may have given up the port together with the route.
+            let is_handed_over = self.handovers.iter().any(|it| it.from == service.key && it.route == *route);
+            return route.port_in(if is_handed_over { ports } else { declared }, ports);
         };
         let port_of = |replica: &Replica| {
             let ports = self.ports_of(replica);

@@ -6,8 +6,9 @@ use std::{
 };
 
 use model::{
-    Desired, EventKind, FeatureLevel, Mode, Node, NodeInfo, Replica, ReplicaId, Revision, RevisionNumber,
-    RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Subnet, Timestamp, Version,
+    Desired, EventKind, FeatureLevel, Mode, Node, NodeInfo, PauseCause, Replica, ReplicaId, Revision,
+    RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Subnet, Timestamp,
+    Version,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -254,6 +255,7 @@ impl State {
                 if has_run && service.halt().is_none() {
                     self.set_revision_status(key, to, RevisionStatus::Stable);
                 }
+                self.set_taken_back(key, to, false);
                 if service.rollout.from != Some(to) {
                     self.record_service_event(at, key, EventKind::RolloutCompleted { to });
                 }
@@ -270,6 +272,7 @@ impl State {
                 if self.revision(key, back_to).is_some_and(|it| next.spec.predates_members(&it.template)) {
                     self.return_to_single(&mut next, at);
                 }
+                self.set_taken_back(key, back_to, false);
                 next.revision = back_to;
                 next.rollout.awaited_run = None;
                 next.rollout.available = 0;
@@ -279,7 +282,8 @@ impl State {
             Step::RolledBack => self.rolled_back(&mut next, at),
             Step::Pause { reason, cause } => {
                 // If a rollback is paused, the target revision is already marked as failed.
-                if service.rollout.from != Some(to) && service.revision == to {
+                if service.rollout.from != Some(to) && service.revision == to && cause != PauseCause::Release
+                {
                     self.set_revision_status(key, to, RevisionStatus::Failed { reason: reason.clone() });
                 }
                 self.record_service_event(
@@ -292,7 +296,7 @@ impl State {
             Step::PauseByUser => {
                 let reason = "by a user".to_owned();
                 self.record_service_event(at, key, EventKind::RolloutPaused { to, reason: reason.clone() });
-                next.rollout.phase = RolloutPhase::Paused { reason, cause: model::PauseCause::User, at };
+                next.rollout.phase = RolloutPhase::Paused { reason, cause: PauseCause::User, at };
             }
             Step::Create { .. }
             | Step::Start { .. }

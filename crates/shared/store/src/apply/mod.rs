@@ -25,8 +25,8 @@ mod volumes;
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    Event, EventKind, Member, Name, NodeId, Protocol, ReplicaId, RevisionNumber, ServiceKey, Timestamp,
-    TokenId, ValueSetKey, Version, VolumeKey,
+    Event, EventKind, FeatureLevel, Member, Name, NodeId, Protocol, ReplicaId, RevisionNumber, ServiceKey,
+    Timestamp, TokenId, ValueSetKey, Version, VolumeKey,
 };
 
 pub use stages::{baseline, has_switched};
@@ -191,7 +191,9 @@ impl State {
         assert!(version > self.version, "log entries are applied in order, each once");
         self.version = version;
         self.decided_at = command.at().or(self.decided_at);
-        self.keeping_restrictions(command, State::execute_in_namespace)
+        let (outcome, mut changes) = self.keeping_restrictions(command, State::execute_in_namespace)?;
+        changes.merge(self.end_handovers());
+        Ok((outcome, changes))
     }
 
     fn execute(&mut self, command: Command) -> Result<(Outcome, Changes), Rejected> {
@@ -235,7 +237,12 @@ impl State {
             Command::Trust(change) => self.change_trust(change),
             Command::Raise { to } => {
                 // The level never decreases, regardless of the order of commands.
-                self.level = self.level.max(to);
+                let before = self.level;
+                self.level = before.max(to);
+                if before < FeatureLevel::GOVERNING_RELEASES && self.level >= FeatureLevel::GOVERNING_RELEASES
+                {
+                    self.complete_history();
+                }
                 // Their orders name the current copies from now on.
                 let nodes = self.volumes.iter().flat_map(|volume| volume.copies()).map(|copy| copy.node);
                 let nodes = nodes.filter(|node| self.nodes.contains_key(node)).collect();
@@ -272,6 +279,7 @@ impl State {
             Command::Volumes { change, at } => self.change_volumes(change, at),
             Command::Routing { change, at } => Ok(self.change_routing(change, at)),
             Command::PutRelease(release) => Ok(self.put_release(release)),
+            Command::PutHandovers { namespace, handovers } => Ok(self.put_handovers(&namespace, handovers)),
             Command::PutOutbox(outbox) => Ok(self.put_outbox(outbox)),
             Command::Backups { change, at } => self.change_backups(change, at),
             Command::CheckNode { node, running, at } => Ok(self.check_node(node, running, at)),

@@ -4,9 +4,8 @@
 use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
 
 use model::{
-    Baseline, Desired, Mode, Replica, ReplicaTemplate, RevisionNumber, RevisionStatus, RolloutPhase, Service,
-    ServiceKey, StagePosition, StageProgress, StopReason, Strategy, Timestamp, UpdateOrder,
-    rollout::without_secrets,
+    Baseline, Desired, Mode, Replica, RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey,
+    StagePosition, StageProgress, StopReason, Strategy, Timestamp, UpdateOrder, rollout::as_released,
 };
 
 use super::Changes;
@@ -33,11 +32,6 @@ pub fn has_switched(service: &Service) -> bool {
     let is_blue_green = matches!(service.spec.update.strategy, Strategy::BlueGreen(_));
     service.rollout.stage.is_some_and(|progress| progress.traffic == 100)
         && (is_blue_green || service.stage().is_none())
-}
-
-/// Returns a template without the parts that change when the same release is restarted or gets new secrets.
-fn release(template: &ReplicaTemplate) -> ReplicaTemplate {
-    ReplicaTemplate { restart_nonce: 0, ..without_secrets(template) }
 }
 
 impl State {
@@ -162,16 +156,16 @@ impl State {
             && replicas.all(|replica| self.may_share_slot(key, replica.revision))
     }
 
-    /// Whether the new template is the [`release`] that serves, so that there is nothing to try out.
+    /// Whether the new template is the release that serves, so that there is nothing to try out.
     fn is_same_release(&self, next: &Service, baseline: Baseline) -> bool {
         let serving: BTreeSet<RevisionNumber> = match baseline {
             Baseline::Mixed => self.running(&next.key).map(|replica| replica.revision).collect(),
             Baseline::Revision(revision) => BTreeSet::from([revision]),
         };
-        let new = release(&next.spec.template);
+        let new = as_released(&next.spec.template);
         serving
             .into_iter()
-            .all(|old| self.revision(&next.key, old).is_some_and(|old| release(&old.template) == new))
+            .all(|old| self.revision(&next.key, old).is_some_and(|old| as_released(&old.template) == new))
     }
 
     pub(super) fn set_stage(&mut self, key: &ServiceKey, stage: Option<StageProgress>, at: Timestamp) {

@@ -144,10 +144,18 @@ impl State {
         let is_absorbed = |last: &LastRelease| {
             self.release(new.number).is_some_and(|release| release.absorbed.contains(&last.number))
         };
-        Some(match old.last_release.clone().filter(is_absorbed) {
-            Some(last) => LastRelease { from: last.from, replaced: last.replaced.or(new.replaced), ..new },
-            None => new,
-        })
+        let (new, earlier) = match old.last_release.as_ref().filter(|last| is_absorbed(last)) {
+            Some(last) => {
+                let replaced = last.replaced.clone().or(new.replaced);
+                (LastRelease { from: last.from, replaced, ..new }, last.earlier.as_deref())
+            }
+            None => (new, old.last_release.as_ref()),
+        };
+        if self.level < FeatureLevel::GOVERNING_RELEASES {
+            return Some(new);
+        }
+        let is_rotation = self.is_rotation(&old.key, &new);
+        Some(LastRelease { replicas: Some(apply.spec.replicas), is_rotation, ..new }.after(earlier))
     }
 
     /// Gives the images of a service and its revisions the platforms that they have in an apply. This starts neither a
@@ -239,6 +247,9 @@ impl State {
                 from: None,
                 to: revision,
                 replaced: None,
+                replicas: None,
+                is_rotation: false,
+                earlier: None,
             }),
         };
         service.rollout.awaited_run = service.spec.begins_with_run().then_some(AwaitedRun::Due);
@@ -438,7 +449,17 @@ impl State {
         let (status, deploys) = (RevisionStatus::Untried, Vec::new());
         self.add_revision(
             key,
-            Revision { number, hash, template, generation, created_at: at, status, deploys, exposure: None },
+            Revision {
+                number,
+                hash,
+                template,
+                generation,
+                created_at: at,
+                status,
+                deploys,
+                exposure: None,
+                is_taken_back: false,
+            },
         );
         self.prune_revisions(key, number);
         number
@@ -462,7 +483,8 @@ impl State {
     }
 
     /// Removes the oldest revisions beyond [`Revision::MAX_PER_SERVICE`]. Revisions that have replicas or active runs,
-    /// belong to the current rollout or are the newest stable one always remain.
+    /// belong to the current rollout or are the newest stable one always remain. New secrets do not displace the two
+    /// revisions that the undo of the last release needs.
     fn prune_revisions(&mut self, key: &ServiceKey, newest: RevisionNumber) {
         let in_use = |state: &State, number| {
             state.replicas_of(key).any(|replica| replica.revision == number)
@@ -470,6 +492,11 @@ impl State {
                     service.revision == number
                         || service.rollout.from == Some(number)
                         || service.rollout.stage.is_some_and(|stage| stage.baseline == number)
+                        || service
+                            .last_release
+                            .as_ref()
+                            .and_then(released_before_rotation)
+                            .is_some_and(|it| [it.from, Some(it.to)].contains(&Some(number)))
                         || service.runs.active().any(|run| run.revision == number)
                 })
         };
@@ -509,7 +536,19 @@ fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<LastRelea
     });
     // A canary that this apply supersedes was never released.
     let from = baseline(old).filter(|_| to != old.revision).unwrap_or(old.revision);
-    Some(LastRelease { number, from: Some(from), to, replaced })
+    Some(LastRelease {
+        number,
+        from: Some(from),
+        to,
+        replaced,
+        replicas: None,
+        is_rotation: false,
+        earlier: None,
+    })
+}
+
+fn released_before_rotation(last: &LastRelease) -> Option<&LastRelease> {
+    last.earlier.as_deref().filter(|_| last.is_rotation)
 }
 
 fn new_rollout(

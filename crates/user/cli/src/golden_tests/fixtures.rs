@@ -80,6 +80,7 @@ fn revision(number: u64, status: RevisionStatus, of: &Service) -> Revision {
     let mut template = of.spec.template.clone();
     template.main.image.reference = format!("app:{number}");
     Revision {
+        is_taken_back: false,
         exposure: None,
         number: RevisionNumber(number),
         hash: RevisionHash([number as u8; 32]),

@@ -41,7 +41,7 @@ pub fn release(release: &model::Release) -> Release {
         commit: release.options.commit.as_ref().map(|commit| commit.id.clone()),
         atomic: release.options.atomic.is_some(),
         created_at: Time(release.started_at),
-        ended_at: release.state.is_over().then_some(Time(release.since)),
+        ended_at: release.is_over().then_some(Time(release.since)),
         deploy: release
             .author
             .clone()

@@ -99,6 +99,9 @@ impl<'a> Assembler<'a> {
             self.traefik.translate(context, workload, &mut self.sets, &mut spec);
             lifecycle::update(workload, start_limit_ms, &mut spec);
             lifecycle::fail_fast(context, workload, &mut spec);
+            for (volume, field) in workload.members().flat_map(|it| self.storage.with_downgrades(it.key)) {
+                spec.add("update.allowDowngrade", volume.as_str(), field);
+            }
         }
         lifecycle::treat_as_script(workload, &mut spec);
         // Stages and overlapping runs need two replicas in a slot, and scheduled jobs have no model under Docker.

@@ -186,6 +186,15 @@ impl<'a> Storage<'a> {
         }
     }
 
+    /// Iterates over the volumes of a service whose definitions let older images use them, each with that field.
+    pub(super) fn with_downgrades(&self, service: &str) -> impl Iterator<Item = (&Name, Field<'a>)> {
+        self.mounts_of(service).iter().filter_map(|mount| {
+            let Source::Volume { name, .. } = &mount.source else { return None };
+            let Volume::Named { definition, .. } = self.volumes.get(name)? else { return None };
+            Some((name, definition.flag("x-wharf.allowDowngrade")?))
+        })
+    }
+
     /// Returns the size limit that a mount states for its volume, or else the volume's definition.
     pub(super) fn size(&self, volume: &Name, mount: Field<'a>) -> Option<u64> {
         let of_definition = || match self.volumes.get(volume)? {

@@ -175,6 +175,7 @@ pub(crate) fn spec(nonce: u64) -> ServiceSpec {
         on_failure: OnFailure::Rollback,
         await_upgrades: false,
         fail_fast: false,
+        allow_downgrade: Vec::new(),
         watch: Millis::ZERO,
         strategy: Strategy::Rolling,
         overlaps_with_data: false,

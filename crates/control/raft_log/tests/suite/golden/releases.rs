@@ -1,9 +1,9 @@
 //! A release with all its parts, and built images.
 
 use model::{
-    Atomic, Author, Commit, Digest, FailureKind, Generation, Millis, PushedImage, PushedName, Release,
-    ReleaseChange, ReleaseFailure, ReleaseOptions, ReleaseState, ReleasedService, ReplacedValues,
-    RevisionNumber, ServiceKey, Timestamp, Version,
+    Atomic, Author, Commit, Digest, FailureKind, Generation, Handover, Millis, PushedImage, PushedName,
+    Release, ReleaseChange, ReleaseFailure, ReleaseOptions, ReleaseState, ReleasedService, ReplacedValues,
+    RevisionNumber, Route, ServiceKey, Timestamp, Version,
 };
 use store::{Command, PushChange, State};
 
@@ -32,13 +32,15 @@ fn release() -> Release {
         absorbed: [1].into(),
         author: Some(Author { name: "job".to_owned(), job: None, is_ci: true, commit: None }),
         options: ReleaseOptions {
-            commit: Some(Commit { id: "abc".to_owned(), at: Timestamp(5) }),
+            commit: Some(Commit { id: "abc".to_owned(), at: Timestamp(5), subject: String::new() }),
             atomic: Some(atomic),
         },
         started_at: Timestamp(6),
         state: ReleaseState::TakingBack,
         since: Timestamp(7),
         remark: Some("a config was not taken back".to_owned()),
+        by_hand: None,
+        time_after_promotion: None,
     }
 }
 
@@ -56,8 +58,36 @@ fn build(number: u8) -> Command {
     }))
 }
 
-pub(super) fn commands() -> [(&'static str, Command); 2] {
-    [("push-built-image", build(1)), ("put-release", Command::PutRelease(release()))]
+/// Has all fields of feature level 25, although no release has them together.
+fn later_release() -> Command {
+    let mut release = release();
+    release.options.commit.as_mut().unwrap().subject = "Fix the cart".to_owned();
+    Command::PutRelease(Release {
+        by_hand: Some("restart".to_owned()),
+        time_after_promotion: Some(Millis(8)),
+        ..release
+    })
+}
+
+fn handover() -> Handover {
+    let route = Route { path: "/api".to_owned(), ..Route::new("shop.test".parse().unwrap()) };
+    Handover { from: key("web"), to: key("api"), generation: Generation(1), route }
+}
+
+pub(super) fn commands() -> [(&'static str, Command); 4] {
+    [
+        ("push-built-image", build(1)),
+        ("put-release", Command::PutRelease(release())),
+        ("put-release-by-hand", later_release()),
+        (
+            "put-handovers",
+            Command::PutHandovers { namespace: key("web").namespace, handovers: vec![handover()] },
+        ),
+    ]
+}
+
+pub(super) fn state_with_handover() -> State {
+    State::restore(Version(1), store::Objects { handovers: vec![handover()], ..Default::default() })
 }
 
 pub(super) fn state() -> State {

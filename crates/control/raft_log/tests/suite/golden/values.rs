@@ -334,6 +334,7 @@ fn revision(number: u64, status: RevisionStatus) -> (ServiceKey, Revision) {
         key(),
         Revision {
             exposure: None,
+            is_taken_back: false,
             number,
             hash: HASH,
             template,

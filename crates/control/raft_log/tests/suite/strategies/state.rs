@@ -163,6 +163,7 @@ pub(crate) fn revision() -> impl Strategy<Value = Revision> {
     let deploy = (author(), time()).prop_map(|(author, at)| model::Deploy { author, at });
     (number(), hash(), template(), any::<u64>(), time(), status, proptest::collection::vec(deploy, 0..3))
         .prop_map(|(number, hash, template, generation, created_at, status, deploys)| Revision {
+            is_taken_back: number.0 % 3 == 0,
             exposure: (number.0 % 2 == 0).then(|| model::exposure::Exposure {
                 routes: Vec::new(),
                 allow_from: Some(Vec::new()),

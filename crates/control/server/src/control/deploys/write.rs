@@ -113,7 +113,7 @@ impl Control {
         let (may_read, binding) = (asked.visible_namespaces(), asked.binding().clone());
         let request = asked.into_inner();
         let service = read_key(request.service)?;
-        if let Some(v1::UndoRelease { number, downgrade }) = request.release {
+        if let Some(v1::UndoRelease { number, downgrade, abort: _ }) = request.release {
             let reply = self
                 .request_as(
                     Request::UndoRelease { service, number, downgrades: downgrade },

@@ -210,8 +210,12 @@ pub async fn take_back(
     let (mut left, mut targets) = (Vec::from_iter(done.changed_objects()), Vec::new());
     for (number, service) in releases {
         say(format_args!("taking back release {number}"));
-        let begun =
-            begin(client, &service.key, v1::UndoRelease { number: Some(number), downgrade: false }).await;
+        let begun = begin(
+            client,
+            &service.key,
+            v1::UndoRelease { number: Some(number), downgrade: false, abort: false },
+        )
+        .await;
         let (objects, more) = begun.map_err(|failure| failure.code(Code::FailedAndPaused))?;
         left.retain(|key| !objects.contains(key));
         targets.extend(more);

@@ -44,12 +44,18 @@ fn time_of(folder: &Path, commit: &str) -> Option<Timestamp> {
     Some(Timestamp(seconds.parse::<u64>().ok()?.saturating_mul(1_000)))
 }
 
+fn subject(folder: &Path) -> String {
+    git(folder, &["log", "-1", "--no-show-signature", "--format=%s", "HEAD", "--"]).unwrap_or_default()
+}
+
 impl Head {
     /// Returns `None` outside of a repository.
     pub(super) fn of(input: &Input, ownership: &Ownership) -> Result<Option<Head>, Failure> {
         let (folder, refuses_older) = (input.folder.clone(), ownership.refuses_older);
         let services = input.manifests.services().map(|service| service.key.clone()).collect();
-        match current(&folder).and_then(|id| Some(Commit { id, at: time_of(&folder, "HEAD")? })) {
+        match current(&folder)
+            .and_then(|id| Some(Commit { id, at: time_of(&folder, "HEAD")?, subject: subject(&folder) }))
+        {
             None if refuses_older => {
                 let message = format!(
                     "--refuse-older needs the Git commit of {}; nothing was changed",

@@ -1,0 +1,74 @@
+//! Routes that change hands.
+//!
+//! A new route can take requests that another service of its namespace has answered until now. That service keeps them
+//! until the rollout of its successor has succeeded, and under the guards of both. The leader plans handovers with each
+//! request (`manager/src/handovers.rs`), and the state ends them (`store/src/handovers.rs`).
+
+use crate::{
+    AllowRule, ForwardAuth, Generation, Port, Rewrite, RewriteKind, Route, ServiceKey,
+    exposure::{Audience, is_below, with_guards_of},
+    route_rule::{Pattern, Rule, Text},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The service that answers meanwhile.
+    pub from: ServiceKey,
+    pub to: ServiceKey,
+    /// The generation of `to` whose rollout is awaited.
+    pub generation: Generation,
+    /// The route of `from` for these requests. It names its port by number.
+    pub route: Route,
+}
+
+impl Route {
+    /// Returns the item whose route gets the requests that `selector` selects.
+    pub fn covering<'a, T>(routes: &'a [(T, Route)], selector: &Route) -> Option<&'a (T, Route)> {
+        let has_own_routes = routes.iter().any(|(_, route)| route.host == selector.host);
+        let host =
+            if has_own_routes { Some(selector.host.clone()) } else { selector.host.covering_wildcard() };
+        let is_met = |condition: &Rule| matches!(condition, Rule::Path(Text::Prefix(prefix)) if selector.path.starts_with(prefix));
+        let covers = |route: &Route| {
+            Some(&route.host) == host.as_ref()
+                && is_below(&selector.path, &route.path)
+                && (route.rule == selector.rule || route.rule.iter().flat_map(Rule::conditions).all(is_met))
+        };
+        let covering = routes.iter().filter(|(_, route)| covers(route));
+        covering.max_by_key(|(_, it)| (it.selector() == selector.selector(), it.priority, it.path.len()))
+    }
+
+    /// Returns this route for only the requests that another one selects. They reach the replicas unchanged.
+    pub fn narrowed_to(&self, selector: &Route) -> Route {
+        let Route { host, path, rule, priority, tls, .. } = selector.clone();
+        let mut route = Route { host, path, rule, priority, tls, ..self.clone() };
+        if self.strip_prefix && self.path != route.path {
+            let prefix = format!("^{}/?", regex_lite::escape(self.path.trim_end_matches('/')));
+            let pattern = Pattern(regex_lite::Regex::new(&prefix).expect("the path is escaped"));
+            route.strip_prefix = false;
+            route.rewrites.insert(0, Rewrite { pattern, to: "/".to_owned(), kind: RewriteKind::Path });
+        }
+        route
+    }
+
+    /// Returns this route with the guards of another one too, whose service has these ports and rules about callers.
+    pub fn also_guarded_like(self, other: &Route, ports: &[Port], rules: Option<&[AllowRule]>) -> Route {
+        let addresses = Audience::of_route(other, ports, rules).addresses;
+        let guarded = Route {
+            closed: addresses.as_ref().is_some_and(Vec::is_empty),
+            allow_from: addresses.unwrap_or_default(),
+            basic_auth: other.basic_auth.clone(),
+            forward_auth: other.forward_auth.clone().map(|auth| ForwardAuth { after_rewrites: 0, ..auth }),
+            ..self.clone()
+        };
+        with_guards_of(guarded, &self)
+    }
+
+    /// Whether the rule of this route may take requests that another route guards.
+    pub fn may_bypass(&self, other: &Route) -> bool {
+        self.rule.is_some()
+            && other.is_guarded()
+            && other.host == self.host
+            && other.priority <= self.priority
+            && (is_below(&other.path, &self.path) || is_below(&self.path, &other.path))
+    }
+}
