@@ -1,10 +1,14 @@
 //! Deletion of a service: stops every replica, and removes the service after the last one is gone.
 
-use model::StopReason;
+use model::{StopReason, WaitingOn};
 
 use crate::{draft::Draft, slot_replica::SlotReplica};
 
-pub(crate) fn delete(draft: &mut Draft<'_>) {
+/// Returns the service that takes over routes of this one, while the deletion waits for its rollout.
+pub(crate) fn delete(draft: &mut Draft<'_>) -> Option<WaitingOn> {
+    if let Some(successor) = draft.state.successors_of(&draft.service.key).next() {
+        return Some(WaitingOn::Dependency { service: successor.key.name.clone() });
+    }
     let kept: Vec<SlotReplica<'_>> = draft.replicas().filter(|replica| replica.is_kept()).copied().collect();
     for replica in kept {
         draft.stop(&replica, StopReason::Deleted);
@@ -13,4 +17,5 @@ pub(crate) fn delete(draft: &mut Draft<'_>) {
     if draft.replicas().next().is_none() && !has_attempts {
         draft.remove();
     }
+    None
 }

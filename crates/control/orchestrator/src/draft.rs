@@ -8,7 +8,7 @@ mod tracks;
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Instruction, Mode, OnFailure, Phase, Replica, RestartWhen, RevisionNumber,
+    Desired, IdSource, Instruction, Mode, OnFailure, PauseCause, Phase, Replica, RestartWhen, RevisionNumber,
     RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp,
     Transfer, UpdateOrder, VolumeCopy,
 };
@@ -16,7 +16,6 @@ use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
 
 use crate::{
-    error_rates,
     eviction::Eviction,
     failback, holding,
     limits::RolloutLimits,
@@ -184,10 +183,14 @@ impl<'a> Draft<'a> {
         self.wanted_slots().filter(|&slot| self.slot(slot).iter().any(serves)).count() as u32
     }
 
-    /// Whether the rollout is paused, and its replicas have not recovered by themselves.
+    /// Whether the rollout is paused, and its replicas have not recovered by themselves. Available replicas say nothing
+    /// about their error rate, or about the rest of their release.
     pub(crate) fn awaits_decision(&self) -> bool {
-        matches!(self.rollout.phase, RolloutPhase::Paused { .. })
-            && (!self.is_all_available_at_target() || error_rates::have_paused(self))
+        let RolloutPhase::Paused { cause, .. } = self.rollout.phase else { return false };
+        match cause {
+            PauseCause::Failure | PauseCause::User => !self.is_all_available_at_target(),
+            PauseCause::ErrorRate | PauseCause::Release => true,
+        }
     }
 
     /// Whether every wanted slot is available at the target. `false` if a global service leaves out all its nodes.
@@ -393,7 +396,7 @@ impl<'a> Draft<'a> {
         self.rollout.phase = RolloutPhase::RollingBack { back_to, reason };
     }
 
-    pub(crate) fn pause(&mut self, reason: String, cause: model::PauseCause) {
+    pub(crate) fn pause(&mut self, reason: String, cause: PauseCause) {
         self.steps.push(Step::Pause { reason: reason.clone(), cause });
         self.rollout.phase = RolloutPhase::Paused { reason, cause, at: self.now };
     }

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use model::{
-    Desired, Millis, OnFailure, PauseCause, Replica, ReplicaTemplate, RevisionNumber, RolloutPhase, Service,
-    Timestamp,
+    Desired, Millis, OnFailure, Replica, ReplicaTemplate, RevisionNumber, RolloutPhase, Service, Timestamp,
 };
 use store::{Comparison, Finding, NodeStatus};
 
@@ -144,9 +143,4 @@ pub(crate) fn is_unproven(draft: &Draft<'_>, new: RevisionNumber, old: RevisionN
 pub(crate) fn both(draft: &Draft<'_>) -> Option<String> {
     let Comparison { old_revision, old, new, .. } = draft.observations.responses().compare(draft.service)?;
     Some(format!("5xx responses: {new}; revision {old_revision}: {old}"))
-}
-
-/// Whether the rollout is paused because of its errors. Available replicas do not prove that it has recovered.
-pub(crate) fn have_paused(draft: &Draft<'_>) -> bool {
-    matches!(&draft.rollout.phase, RolloutPhase::Paused { cause: PauseCause::ErrorRate, .. })
 }

@@ -250,7 +250,7 @@ fn ended_too_often(draft: &Draft<'_>, seen: &Observed, awaited: Millis) -> Optio
     let container = startup::ended_twice(seen).filter(|found| !startup::may_wait_for_others(draft, found))?;
     let times = match startup::ends(container) {
         2 => "twice".to_owned(),
-        n => format!("{n} times"),
+        n => format!("repeatedly ({n} times)"),
     };
     let missed = match seen.timeline.ready {
         Some(_) => format!("without staying ready for {awaited}"),

@@ -21,7 +21,7 @@
 //! Start reading at [`reconcile`]; then `slot_replica` (the knowledge about one replica), `draft` (the plan in
 //! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
 //! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
-//! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
+//! waits for; `handovers` adds those that take over its routes), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
 //! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
@@ -40,6 +40,7 @@ mod failback;
 mod failure;
 mod global;
 mod halts;
+mod handovers;
 mod holding;
 mod limits;
 mod members;
@@ -103,8 +104,8 @@ pub fn reconcile(
     let dependencies = draft.dependencies.clone();
     draft.forget_removed();
     let outlook = if service.deleting_since.is_some() {
-        delete::delete(&mut draft);
-        Outlook::of(&draft).and(Outlook { waiting_on: Vec::new(), wake_at: clearing.wake_at })
+        let waiting_on = Vec::from_iter(delete::delete(&mut draft));
+        Outlook::of(&draft).and(Outlook { waiting_on, wake_at: clearing.wake_at })
     } else {
         scale::stop_surplus(&mut draft);
         scripts::plan(&mut draft);

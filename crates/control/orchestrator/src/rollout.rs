@@ -119,7 +119,7 @@ enum MayStop {
 }
 
 fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop {
-    if failback::keeps(draft, old) {
+    if failback::keeps(draft, old) || holding::still_stands_in(draft, old) {
         return MayStop::NotYet;
     }
     if members::obstacle(draft, old).is_some() {

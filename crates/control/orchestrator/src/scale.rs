@@ -34,8 +34,7 @@ pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
         if !draft.outdated(slot).all(|old| old.eviction.is_lost()) {
             continue;
         }
-        let is_empty = draft.successor(slot).is_none_or(|new| new.desired == Desired::Prepared);
-        if let Some(previous) = holding::stand_in(draft).filter(|_| is_empty && draft.is_free(slot)) {
+        if let Some(previous) = holding::stand_in(draft, slot) {
             draft.create(slot, previous, Desired::Running, ids);
             continue;
         }

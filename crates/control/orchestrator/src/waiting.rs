@@ -152,7 +152,8 @@ fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
     let evictable =
         draft.replicas().filter(|it| it.is_kept() || matches!(it.eviction, Eviction::Pending { .. }));
     let evicted = evictable.filter_map(|replica| replica.eviction.changes_at());
-    let held = if holding::is_held_back(draft) { all_outdated(draft) } else { Vec::new() };
+    let mut held = all_outdated(draft);
+    held.retain(|old| holding::is_held_back(draft) || holding::still_stands_in(draft, old));
     let contested = draft.replicas().filter(|replica| draft.slot(replica.slot).len() > 1);
     let awaited = contested.filter_map(|replica| failback::awaited_until(draft, replica));
     available

@@ -68,6 +68,10 @@ impl Strategy {
             (Strategy::BlueGreen(_) | Strategy::Rolling, _) => None,
         }
     }
+
+    pub fn stages(&self) -> impl Iterator<Item = Stage> {
+        (0..).map_while(|index| self.stage(StagePosition::At(index)))
+    }
 }
 
 /// The place of a rollout in the stages of its strategy. Later places are greater.

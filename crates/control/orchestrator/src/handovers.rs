@@ -1,0 +1,36 @@
+//! A service that hands routes over keeps its replicas until its successors have been rolled out ([`model::Handover`]).
+//!
+//! Its next revision may lack the code or the port for those requests. So the successors count like `dependsOn`, except
+//! that its own `preDeploy` does not wait: they may need that migration.
+
+use model::{RolloutPhase, Service};
+
+use crate::{
+    draft::Draft,
+    startup::{self, Dependencies},
+};
+
+/// Returns the reason why the rollout to another revision may not go on. `None` if it may.
+pub(crate) fn progress(draft: &Draft<'_>) -> Option<Dependencies> {
+    let (key, rollout) = (&draft.service.key, &draft.rollout);
+    if rollout.phase != RolloutPhase::Progressing || rollout.from == Some(rollout.to) {
+        return None;
+    }
+    // Two services would otherwise wait for each other.
+    let may_wait_too = |successor: &Service| {
+        startup::depends_on(draft, successor, key)
+            || draft.state.successors_of(&successor.key).next().is_some()
+    };
+    draft.state.successors_of(key).filter(|it| !may_wait_too(it)).find_map(|successor| {
+        let service = successor.key.name.clone();
+        match &successor.rollout.phase {
+            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => (successor.rollout.started_at
+                <= rollout.started_at)
+                .then_some(Dependencies::Awaited { service }),
+            RolloutPhase::Paused { reason, at, .. } | RolloutPhase::RolledBack { reason, at, .. } => {
+                (*at >= rollout.started_at).then(|| Dependencies::Failed { service, reason: reason.clone() })
+            }
+            RolloutPhase::Completed { .. } => None,
+        }
+    })
+}
