@@ -8,7 +8,7 @@ use std::{
 
 use manager::{
     Applied, Event, NodeRequest, ReadId, RebalanceRequest, Reply, Request, RequestError, RequestId,
-    RunRequest, View, VolumeRequest,
+    RunRequest, UndoOptions, View, VolumeRequest,
 };
 use model::{
     Atomic, Author, Commit, Declaration, Millis, ObjectKey, ReleaseOptions, Requester, RestartWhen, RunCause,
@@ -147,17 +147,17 @@ impl World {
             UserRequest::Apply(writes) => apply(self.declarations(planned, writes, None)),
             UserRequest::Release { commit, drafts, pruned } => {
                 self.users.asked_to_delete.extend(pruned.iter().cloned());
+                let mut declarations = self.declarations(0, drafts, None);
+                for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
+                    declared.succeeds = pruned.iter().map(|key| key.name.clone()).collect();
+                }
                 let atomic =
                     Atomic { timeout: Millis::from_secs(90), pruned_services: pruned, ..Atomic::default() };
                 let options = ReleaseOptions {
                     commit: Some(Commit { id: commit, at: BEGINNING, subject: String::new() }),
                     atomic: (!self.cx.has(Bug::ForgetAtomic)).then_some(atomic),
                 };
-                Request::Release {
-                    declarations: self.declarations(0, drafts, None),
-                    options,
-                    newest_known: None,
-                }
+                Request::Release { declarations, options, newest_known: None }
             }
             UserRequest::Create(service, draft) => {
                 let expects = (!self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
@@ -174,9 +174,10 @@ impl World {
             UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
             UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
             UserRequest::Undo(service) => Request::Undo { service, to: None },
-            UserRequest::UndoRelease(service) => {
-                Request::UndoRelease { service, number: None, downgrades: true }
-            }
+            UserRequest::UndoRelease(service) => Request::UndoRelease {
+                service,
+                options: UndoOptions { downgrades: true, ..UndoOptions::default() },
+            },
             UserRequest::Restart(service) => Request::Restart { service },
             UserRequest::Promote { service, full } => self.promotion(service, full),
             UserRequest::Abort(service) => Request::Abort { service },

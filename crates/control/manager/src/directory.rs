@@ -19,8 +19,8 @@ use std::{
 use model::{
     AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, KeptReplica, ListedCaller,
     ListedProxies, ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node,
-    NodeEncryption, NodeId, Port, Replica, ReplicaId, ReplicaRole, RolloutPhase, Service, ServiceKey,
-    ServiceSpec, Timestamp, UnreachableReason,
+    NodeEncryption, NodeId, Port, ReleaseState, Replica, ReplicaId, ReplicaRole, RolloutPhase, Service,
+    ServiceKey, ServiceSpec, Split, Timestamp, UnreachableReason,
 };
 
 use crate::{
@@ -379,7 +379,7 @@ impl<C: Codec> Manager<C> {
                 | RolloutPhase::Completed { .. }
                 | RolloutPhase::RolledBack { .. } => service.revision,
             },
-            split: service.split(),
+            split: service.split().or_else(|| self.withdrawal(service)),
             aliases: service.spec.aliases.clone(),
             networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
@@ -388,6 +388,23 @@ impl<C: Codec> Manager<C> {
             primary: self.latest_primary(service),
             keeps_outliers: !service.spec.repairs.avoid,
         }
+    }
+
+    /// Keeps visitors from a release that is being taken back, once a third of the replicas are back. Fewer might collapse.
+    fn withdrawal(&self, service: &Service) -> Option<Split> {
+        let mut returning = self.state.open_releases().filter(|it| it.state == ReleaseState::TakingBack);
+        let failed = returning.find_map(|release| release.service(&service.key))?.revision;
+        let back = self
+            .state
+            .replicas_of(&service.key)
+            .filter(|it| it.revision == service.revision && self.is_ready_endpoint(it));
+        let suffices =
+            !service.spec.routes.is_empty() && 3 * back.count() as u32 >= service.spec.replicas.max(1);
+        (suffices && failed != service.revision).then_some(Split {
+            new: service.revision,
+            old: failed,
+            percent: 100,
+        })
     }
 
     fn is_ready_endpoint(&self, replica: &Replica) -> bool {

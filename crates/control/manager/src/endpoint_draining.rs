@@ -101,7 +101,13 @@ impl<C: Codec> Manager<C> {
             return true;
         }
         let version = self.directory.last_change(node);
-        let routes = self.state.service(&replica.service).map_or(&[][..], |service| &service.spec.routes);
+        // A service that has just handed its routes over may still have their requests.
+        let routes = self.state.service(&replica.service).map_or(&[][..], |service| {
+            match &service.replaced_exposure {
+                Some(earlier) if service.spec.routes.is_empty() => &earlier.routes,
+                Some(_) | None => &service.spec.routes,
+            }
+        });
         let holds = self.directory.gaps.holds(&replica.service);
         let limits =
             routes.iter().map(|it| if holds { it.timeouts.drain_while_holding() } else { it.timeouts.drain });

@@ -19,7 +19,8 @@ use crate::{
 
 pub use error::{ImageError, RequestError, ValueError, VolumeError};
 pub use request::{
-    Applied, AppliedNamespace, AppliedService, AppliedValueSet, NodeRequest, Reply, Request, VolumeRequest,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, NodeRequest, Reply, Request, UndoOptions,
+    VolumeRequest,
 };
 
 /// The number of a request. The caller chooses the numbers of requests, reads and sessions, and no process uses one

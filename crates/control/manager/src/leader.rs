@@ -14,7 +14,7 @@ use std::{
 
 use consensus::Role;
 use imbl::OrdMap;
-use model::{Millis, NodeId, ServiceKey, Timestamp, Version, WaitingOn};
+use model::{Millis, NodeId, RolloutPhase, ServiceKey, Timestamp, Version, WaitingOn};
 use store::{Changes, Command, Observations, Step};
 
 use crate::{
@@ -48,6 +48,8 @@ pub(crate) struct Leader {
     /// Whether a transfer of volumes may have reached its next phase.
     pub(crate) are_volumes_dirty: bool,
     pub(crate) nodes: Nodes,
+    /// Whether a rollout may have failed. Its release is then decided before other rollouts take their next steps.
+    are_releases_due: bool,
     pub(crate) doubts: crate::releases::Doubts,
     /// The last version of the state that had no running deadline. It saves a pass over all services in each tick.
     pub(crate) without_deadlines: Option<Version>,
@@ -80,6 +82,7 @@ impl<C: Codec> Manager<C> {
             dirty: self.state.services().map(|service| service.key.clone()).collect(),
             placement: Placement::start(&self.state),
             image_names: self.state.image_names().iter().map(|(name, _)| name.clone()).collect(),
+            are_releases_due: true,
             ..Leader::default()
         };
         self.directory.start_term(term);
@@ -153,6 +156,10 @@ impl<C: Codec> Manager<C> {
         anything |= !deferred.is_empty();
         for event in deferred {
             self.handle(now, event);
+        }
+        if std::mem::take(&mut self.leader.are_releases_due) {
+            anything = true;
+            self.advance_releases(now);
         }
         let expired = self.leader.timers.take_expired(now);
         self.leader.dirty.extend(expired);
@@ -252,6 +259,9 @@ impl<C: Codec> Manager<C> {
     }
 
     pub(crate) fn plan_applied(&mut self, service: ServiceKey) {
+        self.leader.are_releases_due |= self.state.service(&service).is_some_and(|it| {
+            !matches!(it.rollout.phase, RolloutPhase::Progressing | RolloutPhase::Completed { .. })
+        });
         self.leader.in_flight.remove(&service);
         self.leader.dirty.insert(service);
     }

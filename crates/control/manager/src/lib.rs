@@ -25,6 +25,7 @@ mod applies;
 pub mod drain;
 mod forecast;
 mod grants;
+mod handovers;
 pub mod host_loss;
 mod image_ports;
 mod images;
@@ -85,8 +86,8 @@ pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
 pub use event::{
     Applied, AppliedNamespace, AppliedService, AppliedValueSet, Effect, Event, Hello, ImageError,
-    NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, ValueError, VolumeError,
-    VolumeRequest,
+    NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, UndoOptions, ValueError,
+    VolumeError, VolumeRequest,
 };
 use versioned::Versioned;
 

@@ -3,22 +3,25 @@
 //! A request that writes nothing (a refusal, a dry run) is answered from the state once a quorum has confirmed that
 //! this server still leads: see `reads`.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     Declaration, FeatureLevel, FolderSurvey, Name, ObjectKey, ReplicaTemplate, Revision, RevisionHash,
-    RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, ValueSetKey,
+    RevisionNumber, RolloutPhase, Service, ServiceDeclaration, ServiceKey, Timestamp, ValueSetKey,
 };
 use sha2::{Digest as _, Sha256};
 use store::{Apply, Command, PushChange, Rejected, State, Step, TrustChange};
 
 use crate::{
     Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, ReplicaMove, Reply, Request,
-    RequestError, RequestId, RunError, VolumeError, applies, failover, limits,
+    RequestError, RequestId, RunError, VolumeError, applies, failover, handovers, limits,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
-    releases::Beginning,
+    releases::{Beginning, ByHand},
     routes, running, value_warnings,
     volumes::Located,
 };
@@ -41,6 +44,8 @@ pub(crate) struct Change {
     pub(crate) moves: Vec<ReplicaMove>,
     pub(crate) is_dry_run: bool,
     pub(crate) release: Option<model::ReleaseOptions>,
+    /// Whether it takes back a release.
+    pub(crate) is_undo: bool,
 }
 
 impl Change {
@@ -51,6 +56,11 @@ impl Change {
             change.commands.extend(command);
         }
         change
+    }
+
+    pub(crate) fn precede_with(&mut self, command: Command) {
+        self.commands.insert(0, command);
+        self.objects.iter_mut().flat_map(|(_, index)| index).for_each(|index| *index += 1);
     }
 
     pub(crate) fn of_deletions(mut objects: Vec<ObjectKey>, at: Timestamp) -> Change {
@@ -114,6 +124,7 @@ impl<C: Codec> Manager<C> {
         request: Request,
     ) -> Result<Option<Reply>, RequestError> {
         self.check_request(&request)?;
+        let by_hand = ByHand::of(&request);
         let mut change = self.change(now, request)?;
         let of_declared = change.objects.iter().filter(|(key, _)| change.declared.contains(key));
         let located =
@@ -128,13 +139,13 @@ impl<C: Codec> Manager<C> {
         commands.append(&mut change.tags);
         let first = commands.len();
         commands.append(&mut change.commands);
-        let of_release = change.release.clone().map(|options| (options, commands.clone()));
-        let (before, mut prepared) = (self.proposed_state(), self.prepare(commands)?);
+        let (before, mut prepared) = (self.proposed_state(), self.prepare(commands.clone())?);
         let after = prepared.last().map_or(before, |last| &last.after);
         self.check_result(&change, after)?;
         // After the checks, so that nodes are not asked about paths that the user may not mount.
         let located = located?;
         self.check_size(&prepared)?;
+        let mut preceding = handovers::commands(&change, before, after);
         let applied = change.objects.into_iter().filter_map(|(key, index)| match key {
             ObjectKey::Service(key) => {
                 Some(applied_service(key, before, prepared.get(first + index?)?, &located))
@@ -146,18 +157,23 @@ impl<C: Codec> Manager<C> {
         if change.is_dry_run {
             self.add_forecast(after, &mut reply);
         }
-        if let Some((options, mut commands)) = of_release {
-            match self.begin_release(now, options, after, &mut reply) {
-                Beginning::New(release) => {
-                    commands.insert(0, Command::PutRelease(release));
-                    prepared = self.prepare(commands)?;
-                    self.check_size(&prepared)?;
-                }
-                Beginning::Joined(record) => {
-                    prepared = self.prepare(Vec::from_iter(record.map(Command::PutRelease)))?
-                }
-                Beginning::Nothing => {}
+        let beginning = match (change.release, by_hand) {
+            (Some(options), _) => self.begin_release(now, options, after, &mut reply),
+            (None, Some(by_hand)) => self.record_by_hand(now, by_hand, &reply),
+            (None, None) => Beginning::Nothing,
+        };
+        match beginning {
+            // Its number is the index of the first entry.
+            Beginning::New(release) => preceding.insert(0, Command::PutRelease(release)),
+            Beginning::Joined(record) => {
+                prepared = self.prepare(Vec::from_iter(record.map(Command::PutRelease)))?;
+                preceding.clear();
             }
+            Beginning::Nothing => {}
+        }
+        if !preceding.is_empty() {
+            prepared = self.prepare([preceding, commands].concat())?;
+            self.check_size(&prepared)?;
         }
         if change.is_dry_run || prepared.is_empty() {
             return Ok(Some(reply));
@@ -199,9 +215,7 @@ impl<C: Codec> Manager<C> {
                 of(service.clone(), Command::Scale { service, replicas, at })
             }
             Request::Undo { service, to } => of(service.clone(), self.undo_command(at, service, to)?),
-            Request::UndoRelease { service, number, downgrades } => {
-                self.undo_release(at, &service, number, downgrades)?
-            }
+            Request::UndoRelease { service, options } => self.undo_release(at, &service, options)?,
             Request::Restart { service } => of(service.clone(), self.restart_command(at, service)?),
             Request::Pause { service } => of(service.clone(), self.pause_command(at, service)?),
             Request::Promote { service, full } => {
@@ -309,11 +323,16 @@ impl<C: Codec> Manager<C> {
         }
         let (of_value_sets, sets) = self.value_set_changes(now, value_sets)?;
         changes.extend(of_value_sets);
-        let declared = services.iter().map(|service| service.key.clone()).collect();
+        let declared: BTreeSet<ServiceKey> = services.iter().map(|service| service.key.clone()).collect();
+        let mut successors = Vec::from_iter(services.iter().filter(|it| !it.succeeds.is_empty()).cloned());
+        for ServiceDeclaration { key, succeeds, .. } in &mut successors {
+            succeeds.retain(|name| !declared.contains(&ServiceKey { name: name.clone(), ..key.clone() }));
+        }
         let applies = self.applies(now, services, &sets)?.into_iter();
         let mut commands: Vec<_> =
             applies.map(|apply| (apply.service.clone(), Command::Apply(apply))).collect();
         commands.extend(self.rollouts_of_sets(now, &sets, &declared)?);
+        self.give_up_routes(now, &successors, &mut commands);
         changes.extend(commands.into_iter().map(|(key, command)| (ObjectKey::Service(key), Some(command))));
         Ok(changes)
     }

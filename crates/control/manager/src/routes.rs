@@ -105,7 +105,8 @@ fn secret(service: &Service, name: &Name) -> ValueSetKey {
 
 /// Returns the routes of a service for the directory.
 pub(crate) fn listed(state: &State, service: &Service) -> Vec<ListedRoute> {
-    if service.spec.routes.is_empty() || service.deleting_since.is_some() {
+    let hands_over = state.handovers().iter().any(|handover| handover.from == service.key);
+    if !hands_over && (service.spec.routes.is_empty() || service.deleting_since.is_some()) {
         return Vec::new();
     }
     let running = state.replicas_of(&service.key).map(|replica| replica.revision);
@@ -118,6 +119,7 @@ pub(crate) fn listed(state: &State, service: &Service) -> Vec<ListedRoute> {
     let previews = state
         .previews_in_force(service)
         .into_iter()
+        .filter(|_| service.deleting_since.is_none())
         .map(|route| listed_route(state, service, route, &newest));
     declared.chain(previews.map(|listed| ListedRoute { is_preview: true, ..listed })).collect()
 }

@@ -138,6 +138,9 @@ pub fn taken_ports(state: &State, visible: Option<&model::NamespaceSet>) -> Vec<
 
 /// Describes a route that the revision with the traffic cannot serve, because it lacks the port or never had the route.
 pub fn missing_port(state: &State, service: &Service, route: &Route, is_preview: bool) -> Option<String> {
+    if state.handovers().iter().any(|handover| handover.route.selector() == route.selector()) {
+        return None;
+    }
     let unreleased = service.split().filter(|split| split.percent == 0 && !is_preview);
     let serving = unreleased.map_or(service.revision, |split| split.old);
     let revision = state.revision(&service.key, serving).filter(|_| route.is_served())?;

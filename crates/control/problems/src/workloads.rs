@@ -254,7 +254,7 @@ impl Workload<'_> {
                 return waiting(reason, Some(since));
             }
             RolloutPhase::Completed { .. } => return None,
-            RolloutPhase::Paused { reason, at, cause: PauseCause::User } => {
+            RolloutPhase::Paused { reason, at, cause: PauseCause::User | PauseCause::Release } => {
                 let next =
                     format!("`wharf rollout resume {key}` continues, `wharf rollout undo {key}` goes back");
                 return waiting(

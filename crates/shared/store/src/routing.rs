@@ -37,7 +37,7 @@ pub enum RouteConflict {
     HostTaken { service: ServiceKey, host: HostName, by: Option<(ServiceKey, HostName)> },
     #[error(
         "service {service} cannot have the route {host}{path}: service {by} has it; choose another path, or remove it \
-         from {by} first"
+         from {by} in the same apply. If {by} was renamed, add --prune, or --remove-orphans for `up`"
     )]
     PathTaken { service: ServiceKey, host: HostName, path: String, by: ServiceKey },
     #[error(

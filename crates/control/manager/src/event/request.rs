@@ -50,12 +50,10 @@ pub enum Request {
         service: ServiceKey,
         to: Option<RevisionNumber>,
     },
-    /// Takes back a [`model::Release`] in the namespace of a service; without a number, the last one of that service.
+    /// Takes back a [`model::Release`] in the namespace of a service.
     UndoRelease {
         service: ServiceKey,
-        number: Option<u64>,
-        /// Whether older images may start on data that newer ones have written.
-        downgrades: bool,
+        options: UndoOptions,
     },
     /// Replaces all replicas: rolls out the running template as a new revision. After a rollback, the running template
     /// is not the one that failed.
@@ -111,6 +109,16 @@ pub enum Request {
     PushImage(PushChange),
     Volume(VolumeRequest),
     Backup(store::BackupChange),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UndoOptions {
+    /// `None`: the last release or change by hand of the service.
+    pub number: Option<u64>,
+    /// Whether older images may start on data that newer ones have written.
+    pub downgrades: bool,
+    /// Whether the release counts as failed, so that the leader watches its way back and reports the result.
+    pub aborts: bool,
 }
 
 /// A request of a user that concerns one node.

@@ -83,7 +83,7 @@ impl<C: Codec> Manager<C> {
         Beginning::New(release)
     }
 
-    fn record(&self, now: Timestamp, options: ReleaseOptions, reply: &Reply) -> Release {
+    pub(super) fn record(&self, now: Timestamp, options: ReleaseOptions, reply: &Reply) -> Release {
         let (mut services, mut value_sets, mut namespaces) = (Vec::new(), Vec::new(), Vec::new());
         for applied in &reply.applied {
             match applied {
@@ -163,7 +163,8 @@ fn is_repeated(release: &Release, reply: &Reply) -> bool {
         Applied::Namespace(namespace) => namespace.previous == namespace.current,
     };
     let is_declared = |part: &ReleasedService| reply.services().any(|applied| applied.service == part.key);
-    matches!(release.state, ReleaseState::Running | ReleaseState::Failing)
+    !release.is_over()
+        && release.state != ReleaseState::TakingBack
         && reply.applied.iter().all(is_repeated)
         && release.changes().any(is_declared)
 }
@@ -210,7 +211,10 @@ fn absorb(new: &mut Release, old: &Release) {
     }
     // The author of the successor may have no rights in other namespaces.
     let own = BTreeSet::from_iter(new.services.iter().map(|part| part.key.namespace.clone()));
-    let is_pruned = |key| new.options.atomic.iter().any(|atomic| atomic.pruned_services.contains(key));
+    let prunes =
+        |release: &Release, key| release.options.atomic.iter().any(|it| it.pruned_services.contains(key));
+    // A service that both prune may have given up routes, which it has to get back after a failure.
+    let is_pruned = |key| prunes(new, key) && !prunes(old, key);
     let undeclared = old.changes().filter(|part| new.service(&part.key).is_none() && !is_pruned(&part.key));
     let undeclared = Vec::from_iter(undeclared.filter(|part| own.contains(&part.key.namespace)));
     new.services.extend(undeclared.into_iter().map(|part| ReleasedService { failure: None, ..part.clone() }));

@@ -1,21 +1,26 @@
 //! The leader's steps from a running release to its result. [`model::ReleaseState`] has their diagram.
 //!
-//! A failed release is taken back only when each of its rollouts has a result. A database that is still starting would
-//! otherwise count as one that upgrades its data, and prevent that.
+//! The first failure decides an atomic release, and it is taken back in the same step. The exception is a service whose
+//! new image has started on its data: its own rollback may still clear the way, so the release awaits its result. All other
+//! rollouts are paused meanwhile, and stay so if the release cannot be taken back.
 
 use std::collections::BTreeMap;
 
 use model::{
-    FailureKind, ObjectKey, Release, ReleaseChange, ReleaseState, ReleasedService, ServiceKey, Timestamp,
-    listing::first_few,
+    FailureKind, FeatureLevel, Millis, ObjectKey, PauseCause, Release, ReleaseChange, ReleaseState,
+    ReleasedService, RolloutPhase, ServiceKey, Timestamp, listing::first_few,
 };
-use store::{Command, State};
+use store::{Command, State, Step, VolumeChange};
 
 use super::{
-    undo::Consent,
+    data::created_volumes,
     verdict::{Verdict, failure},
 };
-use crate::{Codec, Manager, RequestError, proposals::Origin, requests::Change};
+use crate::{
+    Codec, Manager, RequestError,
+    proposals::Origin,
+    requests::{Change, progress},
+};
 
 /// Since when each service of a release has been [`Verdict::Doubtful`].
 pub(crate) type Doubts = BTreeMap<(u64, ServiceKey), Timestamp>;
@@ -31,29 +36,39 @@ impl<C: Codec> Manager<C> {
             if self.state.release(release.number) != Some(&release) {
                 continue;
             }
-            let commands = match release.state {
-                ReleaseState::Failing => self.take_back(&release, now),
-                _ => match self.results(&release, &earlier, now) {
-                    Some(results) => self.conclude(&release, results, now),
-                    None => continue,
-                },
-            };
-            if let Err(error) = self.prepare(commands).and_then(|all| self.propose(all, Origin::Internal)) {
-                tracing::debug!(%error, release.number, "a release could not advance; the next tick tries again");
+            if release.state != ReleaseState::Failing {
+                let verdicts = self.verdicts(&release, &earlier, now);
+                let commands = match release.state {
+                    ReleaseState::TakingBack => self.end_return(&release, verdicts, now),
+                    _ => self.advance(&release, verdicts, now),
+                };
+                self.propose_for(&release, commands);
+            }
+            let proposed = self.proposed_state().release(release.number);
+            if let Some(failing) = proposed.filter(|it| it.state == ReleaseState::Failing) {
+                self.propose_for(&release, self.take_back(failing, now));
             }
         }
     }
 
-    /// Returns the last verdict about each service, once the release need not wait for any.
-    fn results(&mut self, release: &Release, earlier: &Doubts, now: Timestamp) -> Option<Vec<Verdict>> {
+    fn propose_for(&mut self, release: &Release, commands: Vec<Command>) {
+        if let Err(error) = self.prepare(commands).and_then(|all| self.propose(all, Origin::Internal)) {
+            tracing::debug!(%error, release.number, "a release could not advance; the next tick tries again");
+        }
+    }
+
+    /// Returns the verdict about each service. Doubts are open until they have lasted, and nothing is open after the timeout.
+    fn verdicts(&mut self, release: &Release, earlier: &Doubts, now: Timestamp) -> Vec<Verdict> {
         let is_late = release.deadline().is_some_and(|deadline| deadline <= now);
         let mut all = Vec::new();
         for part in &release.services {
             let verdict = match release.state {
                 ReleaseState::TakingBack => self.return_verdict(release, part, now),
-                _ => self.verdict(part, now),
+                _ => self.verdict(release, part, now),
             };
             all.push(match verdict {
+                // The pause can last for days. Later faults of the other services are problems, as after a success.
+                Verdict::Doubtful(..) if release.state == ReleaseState::AwaitsPromotion => Verdict::Open,
                 Verdict::Doubtful(failure, patience) => {
                     let key = (release.number, part.key.clone());
                     let since = earlier.get(&key).copied().unwrap_or(now);
@@ -71,11 +86,90 @@ impl<C: Codec> Manager<C> {
                 verdict => verdict,
             });
         }
-        let any = |is_meant: fn(&Verdict) -> bool| all.iter().any(is_meant);
+        all
+    }
+
+    /// Returns the next commands for a release whose rollouts run or await a promotion.
+    fn advance(&self, release: &Release, verdicts: Vec<Verdict>, now: Timestamp) -> Vec<Command> {
+        let any = |is_meant: fn(&Verdict) -> bool| verdicts.iter().any(is_meant);
+        let enter = |release: &Release, state| vec![Command::PutRelease(release.with_state(state, now))];
+        if any(|it| matches!(it, Verdict::Superseded)) {
+            return enter(release, ReleaseState::Superseded);
+        }
+        let judged = with_failures(release, &verdicts);
+        if has_to_return(&judged) {
+            let is_open = |key| {
+                judged
+                    .services
+                    .iter()
+                    .zip(&verdicts)
+                    .any(|(it, verdict)| it.key == key && matches!(verdict, Verdict::Open))
+            };
+            let mut own = self.own_changes(release).into_iter();
+            if !own.any(|(service, record)| {
+                is_open(service.key.clone()) && self.has_started_on_data(service, record, now)
+            }) {
+                return enter(&judged, ReleaseState::Failing);
+            }
+            let record = (judged != *release)
+                .then(|| Command::PutRelease(Release { state: ReleaseState::Running, ..judged }));
+            return self.pauses(release, now).into_iter().chain(record).collect();
+        }
+        let (has_failed, is_staged) =
+            (judged.failures().next().is_some(), any(|it| matches!(it, Verdict::AwaitsPromotion)));
         let waits = any(|it| matches!(it, Verdict::Open))
-            || any(|it| matches!(it, Verdict::Follows(_)))
-                && !any(|it| matches!(it, Verdict::Failed(_) | Verdict::AwaitsPromotion));
-        (!waits || any(|it| matches!(it, Verdict::Superseded))).then_some(all)
+            || any(|it| matches!(it, Verdict::Follows(_))) && !has_failed && !is_staged;
+        match release.state {
+            ReleaseState::AwaitsPromotion if is_staged => Vec::new(),
+            ReleaseState::AwaitsPromotion => enter(release, ReleaseState::Running),
+            _ if waits => Vec::new(),
+            _ if has_failed => enter(&judged, ReleaseState::Failed),
+            _ if is_staged => {
+                let time_after_promotion = self.time_after_promotion(release);
+                enter(&Release { time_after_promotion, ..judged }, ReleaseState::AwaitsPromotion)
+            }
+            _ => self.succeed(release, now),
+        }
+    }
+
+    /// Returns the timeout of an atomic release, with the pauses of its stages on top. No job waits for those.
+    fn time_after_promotion(&self, release: &Release) -> Option<Millis> {
+        let state = self.proposed_state();
+        let atomic =
+            release.options.atomic.as_ref().filter(|_| state.level() >= FeatureLevel::GOVERNING_RELEASES)?;
+        let services = release.changes().filter_map(|part| state.service(&part.key));
+        let pauses = services
+            .flat_map(|service| service.spec.update.strategy.stages())
+            .filter_map(|stage| stage.pause);
+        Some(Millis(pauses.fold(atomic.timeout.0, |sum, pause| sum.saturating_add(pause.0))))
+    }
+
+    fn succeed(&self, release: &Release, now: Timestamp) -> Vec<Command> {
+        let mut next = release.with_state(ReleaseState::Succeeded, now);
+        let mut commands = Vec::new();
+        match pruning(self.proposed_state(), release, now).and_then(|change| self.admitted(change)) {
+            Ok((change, _)) => commands = change.commands,
+            Err(error) => next.remark = Some(format!("nothing was pruned: {error}")),
+        }
+        commands.push(Command::PutRelease(next));
+        commands
+    }
+
+    /// Returns the commands that pause the rollouts of a failed release, except those that may be upgrading data.
+    fn pauses(&self, release: &Release, now: Timestamp) -> Vec<Command> {
+        let mut own = self.own_changes(release);
+        own.retain(|(service, record)| {
+            self.proposed_state().level() >= FeatureLevel::GOVERNING_RELEASES
+                && service.rollout.phase == RolloutPhase::Progressing
+                && service.rollout.from != Some(service.rollout.to)
+                && !self.has_started_on_data(service, record, now)
+                && !self.may_be_upgrading(service, record, now)
+        });
+        let pause = || Step::Pause {
+            reason: format!("release {} has failed", release.number),
+            cause: PauseCause::Release,
+        };
+        own.into_iter().map(|(service, _)| progress(service, vec![pause()], now)).collect()
     }
 
     /// Judges the way back of a service. A later release answers for those that it has changed.
@@ -89,38 +183,51 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    fn conclude(&self, release: &Release, results: Vec<Verdict>, now: Timestamp) -> Vec<Command> {
-        let mut next = match release.state {
-            ReleaseState::TakingBack => after_return(release, results),
-            _ => after_rollouts(release, results),
-        };
-        next.since = now;
-        let mut commands = Vec::new();
-        if next.state == ReleaseState::Succeeded {
-            match pruning(self.proposed_state(), release, now).and_then(|change| self.admitted(change)) {
-                Ok((change, _)) => commands = change.commands,
-                Err(error) => next.remark = Some(format!("nothing was pruned: {error}")),
-            }
-        }
-        commands.push(Command::PutRelease(next));
-        commands
-    }
-
     fn take_back(&self, release: &Release, now: Timestamp) -> Vec<Command> {
-        let services = release.changes().filter_map(|part| self.proposed_state().service(&part.key));
-        let consent = Consent { deletes: true, downgrades: false };
-        let change = self.return_change(now, services, release.number, consent);
-        let (mut commands, state, remark) = match change.and_then(|change| self.admitted(change)) {
+        let change = self.take_back_change(now, release).and_then(|change| self.admitted(change));
+        let (mut commands, state, remark) = match change {
             // It has only retried an earlier release, which may have worked for days in its other services.
-            Ok((change, _)) if change.commands.is_empty() => (Vec::new(), ReleaseState::Failed, None),
+            Ok((change, _)) if change.commands.is_empty() => {
+                (self.pauses(release, now), ReleaseState::Failed, None)
+            }
             Ok((change, after)) => {
                 let remark = remainder(release, &change, &after);
                 (change.commands, ReleaseState::TakingBack, remark)
             }
-            Err(error) => (Vec::new(), ReleaseState::Stuck, Some(error.to_string())),
+            Err(error) => (self.pauses(release, now), ReleaseState::Stuck, Some(error.to_string())),
         };
         commands.push(Command::PutRelease(Release { remark, ..release.with_state(state, now) }));
         commands
+    }
+
+    /// Returns the commands that end a release once its services are back.
+    fn end_return(&self, release: &Release, verdicts: Vec<Verdict>, now: Timestamp) -> Vec<Command> {
+        let failed = release.services.iter().zip(&verdicts).find_map(|(part, verdict)| match verdict {
+            Verdict::Failed(failure) => Some(format!("on the way back, {} {}", part.key, failure.reason)),
+            _ => None,
+        });
+        let waits = |it: &Verdict| {
+            matches!(it, Verdict::Open) || matches!(it, Verdict::Follows(_)) && failed.is_none()
+        };
+        if verdicts.iter().any(waits) {
+            return Vec::new();
+        }
+        if let remark @ Some(_) = release.remark.clone().or(failed) {
+            return vec![Command::PutRelease(Release {
+                remark,
+                ..release.with_state(ReleaseState::Stuck, now)
+            })];
+        }
+        let retire = |volume| Command::Volumes { change: VolumeChange::Retire { volume }, at: now };
+        let mut volumes = created_volumes(self.proposed_state(), release);
+        volumes.retain(|volume| self.prepare(vec![retire(volume.clone())]).is_ok());
+        let remark = volumes.first().map(|first| {
+            let (names, namespace) = (first_few(&volumes, 5), &first.namespace);
+            format!("its new volumes were deleted: {names}; for a day, `wharf volume ls -n {namespace}` shows how to get them back")
+        });
+        let ended =
+            Command::PutRelease(Release { remark, ..release.with_state(ReleaseState::TakenBack, now) });
+        volumes.into_iter().map(retire).chain([ended]).collect()
     }
 
     /// Checks a change of the leader like that of a user. Returns it with the state to which it leads.
@@ -132,38 +239,27 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-fn after_rollouts(release: &Release, results: Vec<Verdict>) -> Release {
-    let mut next = Release { state: ReleaseState::Succeeded, ..release.clone() };
-    for (part, result) in next.services.iter_mut().zip(results) {
-        match result {
-            Verdict::Superseded => return Release { state: ReleaseState::Superseded, ..release.clone() },
-            Verdict::Failed(failure) => part.failure = Some(failure),
-            Verdict::AwaitsPromotion => next.state = ReleaseState::AwaitsPromotion,
-            Verdict::Done | Verdict::Follows(_) | Verdict::Open | Verdict::Doubtful(..) => {}
-        }
-    }
-    // A first deploy is not deleted because it lacks its certificate.
-    let is_first = release.changes().all(|part| part.change == ReleaseChange::Created);
-    let failures =
-        || next.services.iter().filter_map(|part| Some((part.change, part.failure.as_ref()?.kind)));
-    let is_own =
-        |(change, kind)| change != ReleaseChange::AlreadyDown && !(is_first && kind == FailureKind::Route);
-    if release.options.atomic.is_some() && failures().any(is_own) {
-        next.state = ReleaseState::Failing;
-    } else if failures().next().is_some() {
-        next.state = ReleaseState::Failed;
+/// Returns a release with the failures among its verdicts. One that is decided keeps its first cause.
+fn with_failures(release: &Release, verdicts: &[Verdict]) -> Release {
+    let mut next = release.clone();
+    for (part, verdict) in next.services.iter_mut().zip(verdicts).filter(|_| !has_to_return(release)) {
+        let counts = part.is_changed() || release.state != ReleaseState::AwaitsPromotion;
+        part.failure = if let (Verdict::Failed(failure), true) = (verdict, counts) {
+            Some(failure.clone())
+        } else {
+            None
+        };
     }
     next
 }
 
-fn after_return(release: &Release, results: Vec<Verdict>) -> Release {
-    let failed = release.services.iter().zip(results).find_map(|(part, result)| match result {
-        Verdict::Failed(failure) => Some(format!("on the way back, {} {}", part.key, failure.reason)),
-        _ => None,
-    });
-    let remark = release.remark.clone().or(failed);
-    let state = if remark.is_some() { ReleaseState::Stuck } else { ReleaseState::TakenBack };
-    Release { state, remark, ..release.clone() }
+/// Whether a release is atomic, and has failed by its own changes. A first deploy is not deleted for its certificate.
+fn has_to_return(release: &Release) -> bool {
+    let is_own = |(part, failure): (&ReleasedService, &model::ReleaseFailure)| {
+        part.change != ReleaseChange::AlreadyDown
+            && !(failure.kind == FailureKind::Route && release.is_first())
+    };
+    release.options.atomic.is_some() && release.failures().any(is_own)
 }
 
 /// Names the changes of a release that remain in the state `after` its undo.
@@ -175,7 +271,8 @@ fn remainder(release: &Release, undo: &Change, after: &State) -> Option<String> 
     };
     let services = release.changes().filter(is_applied).map(|part| ObjectKey::Service(part.key.clone()));
     let sets = (release.value_sets.iter()).filter(|values| {
-        after.value_sets().get(&values.set).is_some_and(|set| set.content != values.earlier)
+        let is_needed = !release.is_first() || after.services_using(&values.set).next().is_some();
+        is_needed && after.value_sets().get(&values.set).is_some_and(|set| set.content != values.earlier)
     });
     let left = services
         .chain(sets.map(|values| ObjectKey::ValueSet(values.set.clone())))

@@ -1,29 +1,33 @@
-//! Takes back everything that one apply has changed in a namespace. Start at [`Manager::undo_release`].
+//! Takes back everything that one entry of the history has changed in a namespace. Start at [`Manager::undo_release`].
 //!
-//! Services that a later apply has changed no longer belong to the release. Jobs return without a run, and scripts stay,
-//! because both have done their work. The records remain, so a repetition changes nothing.
+//! A service no longer belongs to a release if a later change is in effect ([`Service::way_back`]). Jobs return without a
+//! run, and scripts stay, because both have done their work. The records remain, so a repetition changes nothing.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
-    Desired, LastRelease, ObjectKey, Release, ReleaseState, Replica, ReplicaTemplate, Revision,
-    RevisionStatus, Service, ServiceKey, Timestamp, ValueSet, listing::first_few,
+    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseState, ReplicaTemplate, Revision,
+    RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp, listing::first_few,
 };
-use store::{Apply, Command, PutValueSet, Rejected, State};
+use store::{Apply, Command, Rejected};
 
-use crate::{
-    Codec, Manager, RequestError,
-    requests::{Change, ObjectChange},
-    value_sets::{DeclaredSets, Scope},
-};
+use super::{data::has_newer_data, values::Return, verdict::failure};
+use crate::{Codec, Manager, RequestError, UndoOptions, requests::Change};
 
-/// The effects of an undo that a user has to accept.
-#[derive(Clone, Copy)]
-pub(super) struct Consent {
-    /// Services that the release has created are deleted.
-    pub(super) deletes: bool,
-    /// Older images start on data that newer ones have written.
-    pub(super) downgrades: bool,
+/// The services that return, and the terms of that.
+struct Undo<'a> {
+    /// The number that messages name.
+    number: u64,
+    services: Vec<(&'a Service, &'a LastRelease)>,
+    /// The release that the leader takes back. `None` if a user does.
+    failed: Option<&'a Release>,
+    /// Whether services that the release has created may be deleted.
+    deletes: bool,
+    /// Whether older images may start on data that newer ones have written.
+    downgrades: bool,
 }
 
 impl<C: Codec> Manager<C> {
@@ -31,115 +35,186 @@ impl<C: Codec> Manager<C> {
         &self,
         at: Timestamp,
         named: &ServiceKey,
-        number: Option<u64>,
-        downgrades: bool,
+        options: UndoOptions,
     ) -> Result<Change, RequestError> {
         let state = self.proposed_state();
-        let last = self.kept_service(named)?.last_release.as_ref().map(|release| release.number);
-        let owner = last.map(|last| {
-            let absorbing =
-                state.releases().rfind(|it| it.absorbed.contains(&last) && it.service(named).is_some());
-            absorbing.map_or(last, |release| release.number)
-        });
-        let Some(found) = owner.filter(|owner| number.is_none() || number == Some(*owner) || number == last)
-        else {
-            let why =
-                owner.map_or("none is recorded for it".to_owned(), |last| format!("its last one is {last}"));
+        let history = Vec::from_iter(state.history().map(Arc::as_ref));
+        let way = self.kept_service(named)?.way_back(&history);
+        let found =
+            way.iter().find(|it| options.number.map_or(it.is_default(), |number| it.has_number(number)));
+        let Some(&found) = found else {
+            let last = way.iter().find(|it| it.is_default());
+            let why = last.map_or("no other is recorded for it".to_owned(), |it| {
+                format!("its last one is {}", it.number())
+            });
             return Err(RequestError::Invalid(format!(
                 "this release of {named} cannot be taken back, because {why}; `wharf rollout undo {named} --to N` returns one service"
             )));
         };
-        let consent = Consent { deletes: number.is_some(), downgrades };
-        let mut change = self.return_change(at, state.services_in(&named.namespace), found, consent)?;
-        let is_whole = |it: &&Arc<Release>| it.changes().all(|part| part.key.namespace == named.namespace);
-        if let Some(stored) =
-            state.release(found).filter(is_whole).filter(|it| it.state != ReleaseState::TakenBack)
-        {
-            let undone = Release { remark: None, ..stored.with_state(ReleaseState::Undone, at) };
-            change.commands.push(Command::PutRelease(undone));
+        let belongs = |service: &Service, change: &ChangeInHistory<'_>| {
+            let has_moved_on = change.is_back()
+                && ![change.record.from, Some(change.record.to)].contains(&Some(service.revision));
+            !has_moved_on && (change.has_number(found.number()) || change.has_number(found.record.number))
+        };
+        let services = state.services_in(&named.namespace).filter_map(|service| {
+            Some((&**service, service.way_back(&history).into_iter().find(|it| belongs(service, it))?.record))
+        });
+        let (deletes, downgrades) = (options.number.is_some(), options.downgrades);
+        let undo =
+            Undo { number: found.number(), services: services.collect(), failed: None, deletes, downgrades };
+        let mut change = Change { is_undo: true, ..self.return_change(at, undo)? };
+        let is_whole = |it: &&Release| it.changes().all(|part| part.key.namespace == named.namespace);
+        if let Some(entry) = found.entry.filter(is_whole).filter(|it| !it.state.is_back()) {
+            // Older images must not migrate newer data, and a new leader finishes the undo.
+            change.precede_with(Command::PutRelease(entry.with_state(ReleaseState::Failing, at)));
+            change.commands.push(Command::PutRelease(after_undo(entry, named, options, at)));
         }
         Ok(change)
     }
 
-    /// Returns the change that takes back a release in those of the services that still belong to it.
-    pub(super) fn return_change<'a>(
-        &self,
-        at: Timestamp,
-        services: impl Iterator<Item = &'a Arc<Service>>,
-        number: u64,
-        Consent { deletes, downgrades }: Consent,
-    ) -> Result<Change, RequestError> {
+    /// Returns the change that takes back a failed release in those of its services that still belong to it.
+    pub(super) fn take_back_change(&self, at: Timestamp, release: &Release) -> Result<Change, RequestError> {
+        let services = self.own_changes(release);
+        self.return_change(
+            at,
+            Undo {
+                number: release.number,
+                services,
+                failed: Some(release),
+                deletes: true,
+                downgrades: false,
+            },
+        )
+    }
+
+    /// Returns the services that an open release has changed itself. A retry belongs to the first attempt.
+    pub(super) fn own_changes<'a>(&'a self, release: &Release) -> Vec<(&'a Service, &'a LastRelease)> {
         let state = self.proposed_state();
-        let stored = state.release(number);
-        let first = stored.and_then(|release| release.absorbed.first().copied()).unwrap_or(number);
-        let (mut deletions, mut sets, mut returns, mut downgraded) =
-            (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
-        for service in services.filter(|it| it.deleting_since.is_none()) {
-            let absorbs = |last| {
-                stored.is_some_and(|it| it.absorbed.contains(&last) && it.service(&service.key).is_some())
-            };
-            let Some(release) =
-                service.last_release.as_ref().filter(|it| it.number == number || absorbs(it.number))
-            else {
-                continue;
-            };
-            let key = service.key.clone();
-            let is_upgrading = |replica: &Arc<Replica>| self.observed.may_be_upgrading(state, replica, at);
-            if !downgrades
-                && release.from != Some(service.revision)
-                && state.replicas_of(&key).any(is_upgrading)
-            {
-                return Err(RequestError::VolumeInUse(format!(
-                    "{key} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it \
-                     is ready, or `wharf rollout undo {key} --release={number} --downgrade` ends it"
-                )));
-            }
-            let Some(from) = release.from else {
-                deletions.push((ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at })));
-                continue;
-            };
-            let missing = || {
-                RequestError::Rejected(vec![Rejected::NoRevision { service: key.clone(), revision: from }])
-            };
-            let earlier = state.revision(&key, from).ok_or_else(missing)?;
-            sets.extend(earlier_values(state, service, (first, release), earlier, at));
-            if from == service.revision || !service.was_script(earlier) && service.spent_slots().is_empty() {
-                self.check_undo(key.clone(), from)?;
-                downgraded.extend(
-                    (!downgrades && has_newer_data(state, service, earlier)).then(|| key.to_string()),
-                );
-                returns.push((key, self.return_commands(at, service, release, earlier)));
+        let history = Vec::from_iter(state.history().map(Arc::as_ref));
+        let is_own = |record: &&LastRelease| {
+            record.number == release.number || release.absorbed.contains(&record.number)
+        };
+        let services = release.changes().filter_map(|part| state.service(&part.key));
+        let own = |service: &'a Arc<Service>| {
+            Some((&**service, service.way_back(&history).into_iter().map(|it| it.record).find(is_own)?))
+        };
+        services.filter_map(own).collect()
+    }
+
+    fn return_change(&self, at: Timestamp, mut undo: Undo<'_>) -> Result<Change, RequestError> {
+        let state = self.proposed_state();
+        undo.services.retain(|(service, _)| service.deleting_since.is_none());
+        let stored = undo
+            .services
+            .iter()
+            .map(|(_, record)| record.number)
+            .chain([undo.number])
+            .filter_map(|it| state.release(it));
+        let numbers =
+            BTreeSet::from_iter(stored.flat_map(|entry| entry.absorbed.iter().chain([&entry.number])));
+        let entries =
+            Vec::from_iter(numbers.into_iter().filter_map(|number| state.release(*number)).map(Arc::as_ref));
+        let (mut created, mut returns) = (Vec::new(), Vec::new());
+        for &(service, record) in &undo.services {
+            self.check_not_upgrading(at, &undo, service, record)?;
+            match self.revision_to_return_to(&undo, service, record)? {
+                Some(earlier) => returns.push(Return { state, service, record, earlier, entries: &entries }),
+                None => created.extend(record.from.is_none().then(|| service.key.clone())),
             }
         }
-        if !deletes && !deletions.is_empty() {
-            let created = first_few(deletions.iter().map(|(key, _)| key), 5);
+        if !undo.deletes && !created.is_empty() {
             return Err(RequestError::Invalid(format!(
-                "taking back this release deletes what it has created: {created}; confirm that with --release={number}"
+                "taking back this release deletes what it has created: {}; confirm that with --release={}",
+                first_few(created.into_iter().map(ObjectKey::Service), 5),
+                undo.number
             )));
         }
-        if let Some(named) = downgraded.first() {
-            return Err(RequestError::VolumeInUse(format!(
-                "the older image of {} would start on data that the newer one may have changed, so nothing was taken back; \
-                 if it can read that data, run `wharf rollout undo {named} --release={number} --downgrade`",
-                downgraded.join(", ")
-            )));
-        }
-        let mut change = Change::of_objects(deletions.into_iter().chain(sets));
-        for (key, commands) in returns {
-            change.commands.extend(commands);
-            change.objects.push((ObjectKey::Service(key), Some(change.commands.len() - 1)));
+        let sets = BTreeMap::from_iter(returns.iter().flat_map(|it| it.earlier_values(at)));
+        let restored = BTreeSet::from_iter(
+            sets.keys().filter_map(|key| if let ObjectKey::ValueSet(set) = key { Some(set) } else { None }),
+        );
+        returns.retain(|Return { service, earlier, .. }| {
+            earlier.number == service.revision
+                || !service.was_script(earlier) && service.spent_slots().is_empty()
+        });
+        self.check_downgrades(&undo, &returns)?;
+        let delete =
+            |key: ServiceKey| (ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at }));
+        let mut change = Change::of_objects(created.into_iter().map(delete).chain(sets.clone()));
+        for one in &returns {
+            self.check_undo(one.service.key.clone(), one.earlier.number)?;
+            change.commands.extend(self.return_commands(at, one, one.template(&restored)?));
+            change
+                .objects
+                .push((ObjectKey::Service(one.service.key.clone()), Some(change.commands.len() - 1)));
         }
         Ok(change)
+    }
+
+    /// Returns the revision before the release, or the last stable one before that if it had failed. `None` for a new
+    /// service, and for one that the leader has to leave as it is.
+    fn revision_to_return_to(
+        &self,
+        undo: &Undo<'_>,
+        service: &Service,
+        record: &LastRelease,
+    ) -> Result<Option<&Revision>, RequestError> {
+        let (state, key) = (self.proposed_state(), &service.key);
+        let Some(from) = record.from else { return Ok(None) };
+        let missing =
+            || RequestError::Rejected(vec![Rejected::NoRevision { service: key.clone(), revision: from }]);
+        let before = state.revision(key, from).ok_or_else(missing)?;
+        if from == service.revision
+            || service.spec.is_job()
+            || !matches!(before.status, RevisionStatus::Failed { .. })
+        {
+            return Ok(Some(before));
+        }
+        match Revision::last_stable(state.revisions(key).filter(|it| it.number < from).map(Arc::as_ref)) {
+            None if undo.failed.is_none() => Err(RequestError::Invalid(format!(
+                "revision {from} of {key} had failed, and no earlier one has worked, so nothing was taken back; \
+                 `wharf rollout undo {key} --to {from}` starts it all the same"
+            ))),
+            stable => Ok(stable.and_then(|number| state.revision(key, number)).map(Arc::as_ref)),
+        }
+    }
+
+    /// The leader interrupts the start of an unchanged image, unless that start is the failure: it may be a long upgrade.
+    fn check_not_upgrading(
+        &self,
+        at: Timestamp,
+        undo: &Undo<'_>,
+        service: &Service,
+        record: &LastRelease,
+    ) -> Result<(), RequestError> {
+        let (key, number) = (&service.key, undo.number);
+        let is_bystander = undo.failed.is_some_and(|it| it.failures().all(|(part, _)| part.key != *key));
+        let may_interrupt = undo.downgrades || is_bystander && !self.has_started_on_data(service, record, at);
+        if may_interrupt || !self.may_be_upgrading(service, record, at) {
+            return Ok(());
+        }
+        Err(RequestError::VolumeInUse(format!(
+            "{key} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it is ready, \
+             or `wharf rollout undo {key} --release={number} --downgrade` ends it"
+        )))
+    }
+
+    fn check_downgrades(&self, undo: &Undo<'_>, returns: &[Return<'_>]) -> Result<(), RequestError> {
+        let downgraded =
+            returns.iter().filter(|it| !undo.downgrades && has_newer_data(it.state, it.service, it.earlier));
+        let names = Vec::from_iter(downgraded.map(|it| it.service.key.to_string()));
+        let Some(first) = names.first() else { return Ok(()) };
+        Err(RequestError::VolumeInUse(format!(
+            "the older image of {} would start on data that the newer one may have changed, so nothing was taken back; \
+             if it can read that data, run `wharf rollout undo {first} --release={} --downgrade`",
+            names.join(", "),
+            undo.number
+        )))
     }
 
     /// The undo comes first, because an apply of the earlier template would have stages and a migration.
-    fn return_commands(
-        &self,
-        at: Timestamp,
-        service: &Service,
-        release: &LastRelease,
-        earlier: &Revision,
-    ) -> Vec<Command> {
+    fn return_commands(&self, at: Timestamp, one: &Return<'_>, template: ReplicaTemplate) -> Vec<Command> {
+        let Return { service, record, earlier, .. } = one;
         let undo = Command::Undo {
             service: service.key.clone(),
             to: earlier.number,
@@ -147,16 +222,20 @@ impl<C: Codec> Manager<C> {
             author: self.author(),
             at,
         };
-        let template = with_later_values(self.proposed_state(), service, release, earlier);
-        let change = self.template_change(at, service, template.clone());
-        let apply = match &release.replaced {
+        let change = Apply {
+            keeps_exposure: earlier.exposure.is_some(),
+            ..self.template_change(at, service, template.clone())
+        };
+        let was_scaled = record.replicas.is_some_and(|released| released != service.spec.replicas);
+        let apply = match &record.replaced {
             Some(old) => Some(Apply {
                 labels: old.labels.clone(),
                 annotations: old.annotations.clone(),
-                spec: old.spec.with_template(template),
+                spec: ServiceSpec {
+                    replicas: if was_scaled { service.spec.replicas } else { old.spec.replicas },
+                    ..old.spec.with_template(template)
+                },
                 schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
-                stays_stopped: false,
-                keeps_exposure: earlier.exposure.is_some(),
                 ..change
             }),
             None => (template != *earlier.template).then_some(change),
@@ -165,58 +244,12 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-/// Returns the earlier template with the values that users have set during the release, such as a rotated password.
-fn with_later_values(
-    state: &State,
-    service: &Service,
-    release: &LastRelease,
-    earlier: &Revision,
-) -> ReplicaTemplate {
-    let released =
-        state.revision(&service.key, release.to).into_iter().flat_map(|it| it.template.value_refs());
-    let changed = released.filter_map(|used| {
-        let set = state.value_sets().get(&used.set(&service.key.namespace))?;
-        (set.version.0 > release.number && used.content != Some(set.content)).then(|| set.key.clone())
-    });
-    let mut template = (*earlier.template).clone();
-    let errors =
-        DeclaredSets::current(state, changed).resolve(state, &service.key, &mut template, Scope::Declared);
-    if errors.is_empty() { template } else { (*earlier.template).clone() }
-}
-
-/// Returns the changes of the configs and secrets that still have the values which the release gave to a service.
-/// `first` is the index of its first entry in the log, or of that of a release which it has absorbed.
-fn earlier_values(
-    state: &State,
-    service: &Service,
-    (first, release): (u64, &LastRelease),
-    earlier: &Revision,
-    at: Timestamp,
-) -> Vec<ObjectChange> {
-    let Some(released) = state.revision(&service.key, release.to) else { return Vec::new() };
-    let changes = earlier.template.value_refs().filter_map(|old| {
-        let ValueSet { key, labels, annotations, content: current, version, .. } =
-            ValueSet::clone(state.value_sets().get(&old.set(&service.key.namespace))?);
-        let content = old.content.filter(|old| {
-            version.0 >= first
-                && *old != current
-                && released.template.value_refs().any(|new| new.content == Some(current))
-        })?;
-        let put = PutValueSet { key: key.clone(), labels, annotations, content, values: None, at };
-        Some((ObjectKey::ValueSet(key), Some(Command::PutValueSet(put))))
-    });
-    changes.collect()
-}
-
-/// Whether the present revision has started a container with data that had another image in the earlier one.
-fn has_newer_data(state: &State, service: &Service, earlier: &Revision) -> bool {
-    let Some(present) = state.revision(&service.key, service.revision).filter(|_| !service.spec.is_job())
-    else {
-        return false;
-    };
-    let has_started = present.status != RevisionStatus::Untried
-        || state
-            .replicas_of(&service.key)
-            .any(|it| it.revision == present.number && it.node.is_some() && it.desired != Desired::Prepared);
-    has_started && service.spec.update.upgraded_mounts(&present.template, &earlier.template).next().is_some()
+/// Returns the entry of the history after a user has taken it back.
+fn after_undo(entry: &Release, named: &ServiceKey, options: UndoOptions, at: Timestamp) -> Release {
+    let state = if options.aborts { ReleaseState::TakingBack } else { ReleaseState::Undone };
+    let mut next = Release { remark: None, ..entry.with_state(state, at) };
+    if let Some(part) = next.services.iter_mut().find(|part| part.key == *named).filter(|_| options.aborts) {
+        part.failure.get_or_insert(failure(FailureKind::RolledBack, "was aborted by a user"));
+    }
+    next
 }

@@ -5,8 +5,8 @@
 
 use certificates::status::{self, Phase};
 use model::{
-    FailureKind, Millis, Mode, OnFailure, ReleaseFailure, ReleasedService, RevisionStatus, RolloutPhase,
-    Route, Service, ServiceKey, Timestamp, WaitingOn,
+    FailureKind, Millis, Mode, OnFailure, PauseCause, Release, ReleaseFailure, ReleasedService,
+    RevisionStatus, RolloutPhase, Route, Service, ServiceKey, Timestamp, WaitingOn,
 };
 
 use crate::{Codec, Manager};
@@ -33,7 +33,7 @@ pub(super) fn failure(kind: FailureKind, reason: impl Into<String>) -> ReleaseFa
 }
 
 impl<C: Codec> Manager<C> {
-    pub(super) fn verdict(&self, part: &ReleasedService, now: Timestamp) -> Verdict {
+    pub(super) fn verdict(&self, release: &Release, part: &ReleasedService, now: Timestamp) -> Verdict {
         let replaced = if part.is_changed() { Verdict::Superseded } else { Verdict::Done };
         // A leader has failed between the entries of the release. Its client repeats the request, if it still runs.
         let unapplied = failure(FailureKind::Paused, "was not stored, or has been deleted");
@@ -58,6 +58,21 @@ impl<C: Codec> Manager<C> {
                 let reason = format!("revision {} failed: {reason}", part.revision);
                 return Verdict::Failed(failure(FailureKind::RolledBack, reason));
             }
+        }
+        match &service.rollout.phase {
+            // An atomic release does not wait for the end of a rollback.
+            RolloutPhase::RollingBack { reason, .. }
+                if release.options.atomic.is_some() && part.is_changed() =>
+            {
+                let reason = format!("revision {} failed: {reason}", service.rollout.to);
+                return Verdict::Failed(failure(FailureKind::RolledBack, reason));
+            }
+            RolloutPhase::Paused { cause: PauseCause::User, .. }
+                if release.time_after_promotion.is_some() =>
+            {
+                return Verdict::AwaitsPromotion;
+            }
+            _ => {}
         }
         match self.rollout_verdict(service, now) {
             Verdict::Done if part.is_changed() => self.change_verdict(service),
@@ -106,8 +121,10 @@ impl<C: Codec> Manager<C> {
         }
         let state = self.proposed_state();
         let counts = orchestrator::counts(state, &self.observed, &service.key, now);
-        let mut seen =
-            state.replicas_of(&service.key).filter_map(|replica| self.observed.replica(replica.id));
+        // The last report of a lost node may still claim the role.
+        let is_up = |node| state.node(node).is_some_and(|node| node.down_since.is_none());
+        let replicas = state.replicas_of(&service.key).filter(|replica| replica.node.is_some_and(is_up));
+        let mut seen = replicas.filter_map(|replica| self.observed.replica(replica.id));
         let lacks_primary =
             service.spec.template.main.health.primary.is_some() && !seen.any(|seen| seen.is_primary);
         counts.finished < counts.wanted && (counts.available == 0 || lacks_primary)

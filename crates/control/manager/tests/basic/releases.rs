@@ -17,7 +17,7 @@ use crate::{
 pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
     Some(match (verb, words) {
         ("take-back", [service]) => {
-            Request::UndoRelease { service: key(service), number: None, downgrades: false }
+            Request::UndoRelease { service: key(service), options: Default::default() }
         }
         ("release", [commit, rest @ ..]) => {
             let (options, declared) = rest.split_at(rest.iter().position(|word| *word == "of")? + 1);

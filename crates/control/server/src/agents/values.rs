@@ -31,8 +31,7 @@ fn of_routes(state: &State, content: ContentId) -> Option<Values> {
     if let Some(stored) = state.value_sets().content(content) {
         let ValueSetKey { kind, namespace, name } = &stored.set;
         let is_current = state.value_sets().get(&stored.set).is_some_and(|set| set.content == content);
-        let of_namespace = state.routed_services().filter(|service| service.key.namespace == *namespace);
-        let mut routes = of_namespace.flat_map(|service| state.routes_in_force(service));
+        let mut routes = state.services_in(namespace).flat_map(|service| state.routes_in_force(service));
         let is_used = *kind == ValueSetKind::Secret
             && is_current
             && routes.any(|one| one.route.secrets().any(|used| used == name));

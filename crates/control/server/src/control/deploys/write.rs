@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use manager::{Applied, AppliedService, Reply, Request, RequestError, Unfit, ValueWarning};
+use manager::{Applied, AppliedService, Reply, Request, RequestError, UndoOptions, Unfit, ValueWarning};
 use model::{
     Declaration, ObjectKey, Revision, RevisionNumber, RoleBinding, Service, ServiceKey, ValueSetKind,
 };
@@ -113,13 +113,9 @@ impl Control {
         let (may_read, binding) = (asked.visible_namespaces(), asked.binding().clone());
         let request = asked.into_inner();
         let service = read_key(request.service)?;
-        if let Some(v1::UndoRelease { number, downgrade, abort: _ }) = request.release {
-            let reply = self
-                .request_as(
-                    Request::UndoRelease { service, number, downgrades: downgrade },
-                    may_read.as_ref(),
-                )
-                .await?;
+        if let Some(v1::UndoRelease { number, downgrade, abort }) = request.release {
+            let options = UndoOptions { number, downgrades: downgrade, aborts: abort };
+            let reply = self.request_as(Request::UndoRelease { service, options }, may_read.as_ref()).await?;
             let release = reply
                 .applied
                 .iter()

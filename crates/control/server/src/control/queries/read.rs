@@ -46,6 +46,7 @@ struct Wanted {
     event_filter: Option<v1::status_request::EventFilter>,
     only_events: bool,
     releases_from: Option<u64>,
+    changes_by_hand: bool,
     /// The namespaces that the caller may read; `None` for all.
     visible: Option<model::NamespaceSet>,
     /// Whether a stale read is allowed: the answer is the state that this server has.
@@ -64,12 +65,15 @@ enum Selection {
 
 impl Selection {
     fn includes(&self, key: &ServiceKey) -> bool {
+        self.has_all_of(&key.namespace) || matches!(self, Selection::Named(keys) if keys.contains(key))
+    }
+
+    fn has_all_of(&self, name: &model::Name) -> bool {
         match self {
-            Selection::None => false,
+            Selection::None | Selection::Named(_) => false,
             Selection::All => true,
-            Selection::Namespace(namespace) => key.namespace.as_str() == namespace,
-            Selection::Narrowed(namespaces) => namespaces.contains(&key.namespace),
-            Selection::Named(keys) => keys.contains(key),
+            Selection::Namespace(namespace) => name.as_str() == namespace,
+            Selection::Narrowed(namespaces) => namespaces.contains(name),
         }
     }
 
@@ -196,7 +200,9 @@ fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> 
         limit => MAX_EVENTS.min(limit as usize),
     };
     let events = request.events.then_some(limit);
-    let v1::StatusRequest { on_node, nodes, only_events, event_filter, releases_from, .. } = request;
+    let v1::StatusRequest {
+        on_node, nodes, only_events, event_filter, releases_from, changes_by_hand, ..
+    } = request;
     Ok(Wanted {
         services,
         on_node,
@@ -205,6 +211,7 @@ fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> 
         event_filter,
         only_events,
         releases_from,
+        changes_by_hand,
         visible,
         allows_stale,
     })
@@ -244,9 +251,14 @@ fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
 }
 
 fn releases(view: &View, wanted: &Wanted, first: u64) -> Vec<v1::StoredRelease> {
-    let selected = view.state.releases().filter(|release| {
+    let selected = view.state.history().filter(|release| {
+        // A secret can be set before any service uses it.
+        let is_in_namespace = || {
+            release.services.is_empty() && release.named_namespaces().any(|it| wanted.services.has_all_of(it))
+        };
         release.number >= first
-            && release.services.iter().any(|part| wanted.services.includes(&part.key))
+            && (release.by_hand.is_none() || wanted.changes_by_hand)
+            && (release.services.iter().any(|part| wanted.services.includes(&part.key)) || is_in_namespace())
             && release.is_within(wanted.visible.as_ref())
     });
     selected.map(|release| (&**release).into()).collect()

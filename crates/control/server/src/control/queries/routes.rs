@@ -36,7 +36,12 @@ impl Control {
                 && (asked.namespaces.is_empty() || asked.namespaces.iter().any(|it| it == namespace.as_str()))
         };
         let now = clock::wall();
-        let services = view.state.routed_services().filter(|service| is_meant(&service.key.namespace));
+        let handing_over = view.state.handovers().iter().filter_map(|it| view.state.service(&it.from));
+        let services = view
+            .state
+            .routed_services()
+            .chain(handing_over)
+            .filter(|service| is_meant(&service.key.namespace));
         let routes = route_statuses(&view, services, &answers, now);
         let mut proxies: Vec<v1::NodeProxy> =
             answers.iter().map(|(node, answer)| proxy(node, answer)).collect();
