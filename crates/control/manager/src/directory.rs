@@ -393,7 +393,13 @@ impl<C: Codec> Manager<C> {
     /// Keeps visitors from a release that is being taken back, once a third of the replicas are back. Fewer might collapse.
     fn withdrawal(&self, service: &Service) -> Option<Split> {
         let mut returning = self.state.open_releases().filter(|it| it.state == ReleaseState::TakingBack);
-        let failed = returning.find_map(|release| release.service(&service.key))?.revision;
+        let failed = returning.find_map(|release| {
+            let is_last = service.last_release.as_ref().is_some_and(|it| it.number <= release.number);
+            release
+                .service(&service.key)
+                .filter(|part| part.is_changed() && is_last)
+                .map(|part| part.revision)
+        })?;
         let back = self
             .state
             .replicas_of(&service.key)

@@ -123,6 +123,11 @@ fn handover(
     for (_, guarded) in bypassed.chain(Route::covering(&own, selector)) {
         route = route.also_guarded_like(guarded, &[], None);
     }
+    // Of two logins only one can apply, and users may have replaced the one with which the handover began.
+    let declared = || Route::covering(&own, selector).map(|(_, route)| route).into_iter().chain([new]);
+    if continues {
+        route.basic_auth = declared().find_map(|it| it.basic_auth.clone()).or(route.basic_auth);
+    }
     let handover = Handover { from: from.key.clone(), to: to.key.clone(), generation: to.generation, route };
     after.is_pending(&handover).then_some(handover)
 }

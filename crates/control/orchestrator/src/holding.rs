@@ -64,7 +64,7 @@ fn lost_at(draft: &Draft<'_>, slot: Slot) -> Option<Timestamp> {
         let stored = draft.state.replica(old.id).filter(|it| draft.state.volume_uses(it).is_empty())?;
         Some(draft.state.node(stored.node?)?.down_since? + draft.service.spec.node_loss.replace_after)
     });
-    times.max().filter(|at| *at >= draft.rollout.started_at)
+    times.max().filter(|at| *at > draft.rollout.started_at && *at <= draft.now)
 }
 
 /// Whether an outdated replica is a stand-in whose slot still needs it, also if it is not ready yet.

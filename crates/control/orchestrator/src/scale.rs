@@ -31,11 +31,7 @@ pub(crate) fn surplus<'a>(draft: &Draft<'a>) -> Vec<SlotReplica<'a>> {
 /// With stop-first, the new replica is only prepared while another one in its slot has not ended.
 pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
     for slot in draft.wanted_slots() {
-        if !draft.outdated(slot).all(|old| old.eviction.is_lost()) {
-            continue;
-        }
-        if let Some(previous) = holding::stand_in(draft, slot) {
-            draft.create(slot, previous, Desired::Running, ids);
+        if !draft.outdated(slot).all(|old| old.eviction.is_lost()) || add_stand_in(draft, slot, ids) {
             continue;
         }
         match draft.successor(slot) {
@@ -53,6 +49,17 @@ pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
             Some(_) => {}
         }
     }
+    // A replica that has just started may have begun the rollout.
+    for slot in draft.wanted_slots() {
+        add_stand_in(draft, slot, ids);
+    }
+}
+
+/// Returns whether a slot has got a replica of the previous revision.
+fn add_stand_in(draft: &mut Draft<'_>, slot: Slot, ids: &mut IdSource) -> bool {
+    let is_vacant = draft.outdated(slot).all(|old| old.eviction.is_lost());
+    let previous = is_vacant.then(|| holding::stand_in(draft, slot)).flatten();
+    previous.inspect(|previous| draft.create(slot, *previous, Desired::Running, ids)).is_some()
 }
 
 /// Stops replicas of the target that have failed for good, so that their slots can be filled again. When a rollout is

@@ -12,10 +12,12 @@ pub(super) fn deploy(service: &Service, event: &EventKind) -> Option<String> {
     let key = &service.key;
     let option = match service.last_release {
         _ if to != service.revision => return None,
-        Some(LastRelease { number, from: Some(before), to: after, .. }) if before != after && after == to => {
+        Some(LastRelease { number, from: Some(before), to: after, is_rotation: false, .. })
+            if before != after && after == to =>
+        {
             format!("--release={number}")
         }
-        // A later apply has only scaled the service, or changed its settings.
+        // A secret was set, or a later apply has only scaled the service or changed its settings.
         _ if from < to => format!("--to {from}"),
         _ => return None,
     };

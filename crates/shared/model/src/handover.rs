@@ -72,3 +72,51 @@ impl Route {
             && (is_below(&other.path, &self.path) || is_below(&self.path, &other.path))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(host: &str, path: &str) -> Route {
+        Route { path: path.to_owned(), ..Route::new(host.parse().unwrap()) }
+    }
+
+    #[test]
+    fn the_longest_path_of_the_most_specific_host_covers_a_route() {
+        let routes =
+            [(1, route("a.b.test", "/")), (2, route("a.b.test", "/api")), (3, route("*.b.test", "/"))];
+        let covering = |host, path| Route::covering(&routes, &route(host, path)).map(|(number, _)| *number);
+        assert_eq!(covering("a.b.test", "/api/v2"), Some(2));
+        assert_eq!(covering("a.b.test", "/apis"), Some(1));
+        assert_eq!(covering("c.b.test", "/api"), Some(3));
+        assert_eq!(covering("c.test", "/"), None);
+    }
+
+    #[test]
+    fn a_narrowed_route_strips_the_prefix_of_the_earlier_one() {
+        let earlier = Route { strip_prefix: true, ..route("a.test", "/app") };
+        let narrowed = earlier.narrowed_to(&route("a.test", "/app/api"));
+        let Rewrite { pattern, to, .. } = &narrowed.rewrites[0];
+        assert!(!narrowed.strip_prefix && narrowed.path == "/app/api");
+        assert_eq!(pattern.0.replace("/app/api/orders", to.as_str()), "/api/orders");
+    }
+
+    #[test]
+    fn requests_in_a_handover_pass_the_guards_of_both_routes() {
+        let open = route("a.test", "/");
+        let login = |name: &str| Route { basic_auth: Some(name.parse().unwrap()), ..open.clone() };
+        let office = Route { allow_from: vec!["192.0.2.0/24".parse().unwrap()], ..open.clone() };
+        for (old, new) in [(login("staff"), &office), (office.clone(), &login("staff"))] {
+            let both = old.also_guarded_like(new, &[], None);
+            assert_eq!(
+                (both.basic_auth, both.allow_from),
+                (login("staff").basic_auth, office.allow_from.clone())
+            );
+        }
+        // No visitor can send two passwords, so the service that answers keeps its own.
+        assert_eq!(
+            login("staff").also_guarded_like(&login("admins"), &[], None).basic_auth,
+            login("staff").basic_auth
+        );
+    }
+}

@@ -72,7 +72,8 @@ pub struct Atomic {
 ///                           └▶ TakingBack ─▶ TakenBack, Stuck
 /// ```
 ///
-/// Another release can lead from the first three to `Superseded`, and a user from any state to `Undone`.
+/// Another release can lead from the first three to `Superseded`. A user's undo leads from any state through `Failing` to
+/// `Undone`, and an abort to `TakingBack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseState {
     /// An atomic release with a failure stays in this state only while it awaits a new image that has started on data.
@@ -103,6 +104,8 @@ pub struct ReleasedService {
     pub images: BTreeMap<String, Digest>,
     /// The services whose `preDeploy` commands have to succeed before its new replicas start.
     pub waits_for: Vec<Name>,
+    /// The volumes of a created service that did not exist before.
+    pub new_volumes: Vec<Name>,
     pub failure: Option<ReleaseFailure>,
 }
 
@@ -161,7 +164,8 @@ impl Release {
     /// Returns the feature level that servers need to store it completely.
     pub fn needs(&self) -> FeatureLevel {
         let has_subject = self.options.commit.as_ref().is_some_and(|commit| !commit.subject.is_empty());
-        match has_subject || self.by_hand.is_some() || self.time_after_promotion.is_some() {
+        let has_volumes = self.services.iter().any(|part| !part.new_volumes.is_empty());
+        match has_subject || has_volumes || self.by_hand.is_some() || self.time_after_promotion.is_some() {
             true => FeatureLevel::GOVERNING_RELEASES,
             false => FeatureLevel::STORED_RELEASES,
         }
@@ -195,6 +199,15 @@ impl Release {
     /// Whether it has created every service that it has changed.
     pub fn is_first(&self) -> bool {
         self.changes().all(|part| part.change == ReleaseChange::Created)
+    }
+
+    /// Whether it is atomic, and has failed by its own changes. A first deploy is not deleted for its certificate.
+    pub fn has_to_return(&self) -> bool {
+        let is_own = |(part, failure): (&ReleasedService, &ReleaseFailure)| {
+            part.change != ReleaseChange::AlreadyDown
+                && !(failure.kind == FailureKind::Route && self.is_first())
+        };
+        self.options.atomic.is_some() && self.failures().any(is_own)
     }
 
     /// Returns its commit, unless its services have returned to an earlier one, or another release has followed.

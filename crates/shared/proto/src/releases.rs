@@ -52,6 +52,7 @@ table::conversions! {
         revision: newtype(RevisionNumber),
         images: map(same, parsed),
         waits_for: each(parsed),
+        new_volumes: each(parsed),
         failure: optional,
     }
     ReleaseFailure as v1::ReleaseFailure {

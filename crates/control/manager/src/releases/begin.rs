@@ -132,6 +132,13 @@ impl<C: Codec> Manager<C> {
             Outcome::Unchanged { .. } | Outcome::Deleted | Outcome::Done => ReleaseChange::Unchanged,
         };
         let images = service.spec.template.images().filter(|_| applied.previous != applied.current);
+        let state = self.proposed_state();
+        let mut new_volumes = Vec::from_iter(service.spec.template.volumes().into_iter().cloned());
+        new_volumes.retain(|name| {
+            change == ReleaseChange::Created
+                && state.level() >= FeatureLevel::GOVERNING_RELEASES
+                && state.volumes().of_namespace(&service.key.namespace).all(|it| it.key.name != *name)
+        });
         Some(ReleasedService {
             key: service.key.clone(),
             change,
@@ -141,6 +148,7 @@ impl<C: Codec> Manager<C> {
                 .filter_map(|image| Some((image.reference.clone(), image.digest.clone()?)))
                 .collect(),
             waits_for: Vec::new(),
+            new_volumes,
             failure: None,
         })
     }
@@ -208,6 +216,7 @@ fn absorb(new: &mut Release, old: &Release) {
             part.images.clone_from(&earlier.images);
         }
         part.change = earlier.change;
+        part.new_volumes.clone_from(&earlier.new_volumes);
     }
     // The author of the successor may have no rights in other namespaces.
     let own = BTreeSet::from_iter(new.services.iter().map(|part| part.key.namespace.clone()));

@@ -1,6 +1,9 @@
 //! The data that keeps a release from being taken back, and the volumes that a failed first release leaves.
 
-use model::{Desired, LastRelease, Mount, Release, RevisionStatus, Service, Timestamp, Volume, VolumeKey};
+use model::{
+    Desired, LastRelease, Mount, Release, ReleasedService, RevisionStatus, Service, Timestamp, Volume,
+    VolumeKey,
+};
 use store::State;
 
 use crate::{Codec, Manager};
@@ -48,14 +51,14 @@ fn has_only_new_data(state: &State, service: &Service) -> bool {
         let Mount::Volume { name, .. } = mount else { return false };
         let mut volumes =
             state.volumes().of_namespace(&service.key.namespace).filter(|it| it.key.name == *name);
-        volumes.all(|volume| began_empty_since(volume, service.created_at))
+        volumes.all(|volume| volume.created_at >= service.created_at && began_empty(volume))
     };
     service.spec.template.mounts().filter(|mount| service.spec.update.may_upgrade(mount)).all(is_new)
 }
 
 /// A folder of a host is older than its record, and a volume with kept copies has been moved or restored.
-fn began_empty_since(volume: &Volume, time: Timestamp) -> bool {
-    volume.created_at >= time && !volume.is_host_folder() && volume.kept.is_empty()
+fn began_empty(volume: &Volume) -> bool {
+    !volume.is_host_folder() && volume.kept.is_empty()
 }
 
 /// Returns the volumes that the services of a first release have created, and that nothing uses.
@@ -63,10 +66,13 @@ fn began_empty_since(volume: &Volume, time: Timestamp) -> bool {
 /// They would tie the next attempt to their nodes and owners, and to half of a database with the wrong password.
 pub(super) fn created_volumes(state: &State, release: &Release) -> Vec<VolumeKey> {
     let volumes = state.volumes().iter().filter(|volume| {
+        let is_own = |part: &ReleasedService| {
+            part.key.namespace == volume.key.namespace && part.new_volumes.contains(&volume.key.name)
+        };
         release.is_first()
-            && release.changes().any(|part| part.key.namespace == volume.key.namespace)
-            && began_empty_since(volume, release.started_at)
-            && volume.created_at <= release.since
+            && release.has_to_return()
+            && release.changes().any(is_own)
+            && began_empty(volume)
             && state.mounting_services(&volume.key).next().is_none()
     });
     volumes.map(|volume| volume.key.clone()).collect()

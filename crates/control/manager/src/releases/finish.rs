@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    FailureKind, FeatureLevel, Millis, ObjectKey, PauseCause, Release, ReleaseChange, ReleaseState,
-    ReleasedService, RolloutPhase, ServiceKey, Timestamp, listing::first_few,
+    FailureKind, FeatureLevel, Millis, ObjectKey, PauseCause, Release, ReleaseState, ReleasedService,
+    RolloutPhase, ServiceKey, Timestamp, listing::first_few,
 };
 use store::{Command, State, Step, VolumeChange};
 
@@ -17,7 +17,7 @@ use super::{
     verdict::{Verdict, failure},
 };
 use crate::{
-    Codec, Manager, RequestError,
+    Codec, Manager, RequestError, handovers,
     proposals::Origin,
     requests::{Change, progress},
 };
@@ -81,7 +81,12 @@ impl<C: Codec> Manager<C> {
                 }
                 Verdict::Follows(first) if release.service(&first).is_none() && !is_late => Verdict::Open,
                 Verdict::Open | Verdict::Follows(_) if is_late => {
-                    Verdict::Failed(failure(FailureKind::Late, "was not finished within the timeout"))
+                    let waiting = self.leader.waiting_on.get(&part.key).and_then(|all| all.first());
+                    let step = waiting.map(|it| format!(": {it}")).unwrap_or_default();
+                    Verdict::Failed(failure(
+                        FailureKind::Late,
+                        format!("was not finished within the timeout{step}"),
+                    ))
                 }
                 verdict => verdict,
             });
@@ -97,7 +102,7 @@ impl<C: Codec> Manager<C> {
             return enter(release, ReleaseState::Superseded);
         }
         let judged = with_failures(release, &verdicts);
-        if has_to_return(&judged) {
+        if judged.has_to_return() {
             let is_open = |key| {
                 judged
                     .services
@@ -122,11 +127,15 @@ impl<C: Codec> Manager<C> {
         match release.state {
             ReleaseState::AwaitsPromotion if is_staged => Vec::new(),
             ReleaseState::AwaitsPromotion => enter(release, ReleaseState::Running),
-            _ if waits => Vec::new(),
+            // Clients report each failure as soon as it is recorded.
+            _ if waits => Vec::from_iter((judged != *release).then_some(Command::PutRelease(judged))),
             _ if has_failed => enter(&judged, ReleaseState::Failed),
             _ if is_staged => {
                 let time_after_promotion = self.time_after_promotion(release);
-                enter(&Release { time_after_promotion, ..judged }, ReleaseState::AwaitsPromotion)
+                let mut staged = Release { time_after_promotion, ..judged };
+                // Its services may now collect data for days.
+                staged.services.iter_mut().for_each(|part| part.new_volumes.clear());
+                enter(&staged, ReleaseState::AwaitsPromotion)
             }
             _ => self.succeed(release, now),
         }
@@ -192,7 +201,8 @@ impl<C: Codec> Manager<C> {
             }
             Ok((change, after)) => {
                 let remark = remainder(release, &change, &after);
-                (change.commands, ReleaseState::TakingBack, remark)
+                let handovers = handovers::commands(&change, self.proposed_state(), &after);
+                ([handovers, change.commands].concat(), ReleaseState::TakingBack, remark)
             }
             Err(error) => (self.pauses(release, now), ReleaseState::Stuck, Some(error.to_string())),
         };
@@ -242,24 +252,16 @@ impl<C: Codec> Manager<C> {
 /// Returns a release with the failures among its verdicts. One that is decided keeps its first cause.
 fn with_failures(release: &Release, verdicts: &[Verdict]) -> Release {
     let mut next = release.clone();
-    for (part, verdict) in next.services.iter_mut().zip(verdicts).filter(|_| !has_to_return(release)) {
+    for (part, verdict) in next.services.iter_mut().zip(verdicts).filter(|_| !release.has_to_return()) {
         let counts = part.is_changed() || release.state != ReleaseState::AwaitsPromotion;
-        part.failure = if let (Verdict::Failed(failure), true) = (verdict, counts) {
-            Some(failure.clone())
-        } else {
-            None
+        part.failure = match verdict {
+            Verdict::Failed(found) if counts => Some(
+                part.failure.take().filter(|known| known.kind == found.kind).unwrap_or_else(|| found.clone()),
+            ),
+            _ => None,
         };
     }
     next
-}
-
-/// Whether a release is atomic, and has failed by its own changes. A first deploy is not deleted for its certificate.
-fn has_to_return(release: &Release) -> bool {
-    let is_own = |(part, failure): (&ReleasedService, &model::ReleaseFailure)| {
-        part.change != ReleaseChange::AlreadyDown
-            && !(failure.kind == FailureKind::Route && release.is_first())
-    };
-    release.options.atomic.is_some() && release.failures().any(is_own)
 }
 
 /// Names the changes of a release that remain in the state `after` its undo.

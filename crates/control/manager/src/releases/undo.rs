@@ -9,8 +9,9 @@ use std::{
 };
 
 use model::{
-    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseState, ReplicaTemplate, Revision,
-    RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp, listing::first_few,
+    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseState, ReleasedService,
+    ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp,
+    listing::first_few,
 };
 use store::{Apply, Command, Rejected};
 
@@ -51,6 +52,15 @@ impl<C: Codec> Manager<C> {
                 "this release of {named} cannot be taken back, because {why}; `wharf rollout undo {named} --to N` returns one service"
             )));
         };
+        let has_result = |it: &&Release| {
+            matches!(it.state, ReleaseState::Succeeded | ReleaseState::Failed | ReleaseState::Stuck)
+        };
+        if let Some(ended) = found.entry.filter(has_result).filter(|_| options.aborts) {
+            return Err(RequestError::Invalid(format!(
+                "release {} has ended; `wharf rollout undo --release` takes it back",
+                ended.number
+            )));
+        }
         let belongs = |service: &Service, change: &ChangeInHistory<'_>| {
             let has_moved_on = change.is_back()
                 && ![change.record.from, Some(change.record.to)].contains(&Some(service.revision));
@@ -62,12 +72,23 @@ impl<C: Codec> Manager<C> {
         let (deletes, downgrades) = (options.number.is_some(), options.downgrades);
         let undo =
             Undo { number: found.number(), services: services.collect(), failed: None, deletes, downgrades };
-        let mut change = Change { is_undo: true, ..self.return_change(at, undo)? };
-        let is_whole = |it: &&Release| it.changes().all(|part| part.key.namespace == named.namespace);
+        let mut change = self.return_change(at, undo)?;
+        // A release in several namespaces is back with the last of them.
+        let is_back = |part: &ReleasedService| {
+            state.service(&part.key).is_none_or(|it| {
+                let has_moved_on = it.last_release.as_ref().is_some_and(|last| last.to > part.revision);
+                it.deleting_since.is_some() || it.revision != part.revision && !has_moved_on
+            })
+        };
+        let is_whole =
+            |it: &&Release| it.changes().all(|part| part.key.namespace == named.namespace || is_back(part));
         if let Some(entry) = found.entry.filter(is_whole).filter(|it| !it.state.is_back()) {
-            // Older images must not migrate newer data, and a new leader finishes the undo.
+            let mut entry = entry.clone();
+            // A user's undo keeps all data.
+            entry.services.iter_mut().for_each(|part| part.new_volumes.clear());
+            // This state holds the rollouts until all commands are in the log, and lets a new leader finish the undo.
             change.precede_with(Command::PutRelease(entry.with_state(ReleaseState::Failing, at)));
-            change.commands.push(Command::PutRelease(after_undo(entry, named, options, at)));
+            change.commands.push(Command::PutRelease(after_undo(&entry, named, options, at)));
         }
         Ok(change)
     }
@@ -140,7 +161,10 @@ impl<C: Codec> Manager<C> {
         self.check_downgrades(&undo, &returns)?;
         let delete =
             |key: ServiceKey| (ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at }));
-        let mut change = Change::of_objects(created.into_iter().map(delete).chain(sets.clone()));
+        let mut change = Change {
+            is_undo: true,
+            ..Change::of_objects(created.into_iter().map(delete).chain(sets.clone()))
+        };
         for one in &returns {
             self.check_undo(one.service.key.clone(), one.earlier.number)?;
             change.commands.extend(self.return_commands(at, one, one.template(&restored)?));

@@ -4,10 +4,12 @@
 //! release #1 c1 [atomic] [prune=old] [knows=7] of web say=1 + worker    applies commit c1 as a release
 //! take-back #1 web          undoes the last release of a service
 //! releases                  discards the output so far, and prints the releases and the services
+//! history                   the same with changes by hand, the settings that run, routes in handover, and volumes
 //! ```
 
 use manager::Request;
-use model::{Atomic, Commit, Millis, Release, ReleaseOptions, Timestamp};
+use model::{Atomic, Commit, Declaration, Millis, Release, ReleaseOptions, Timestamp};
+use store::State;
 
 use crate::{
     script::{Script, read_object},
@@ -28,8 +30,14 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
                 pruned_sets: Vec::new(),
             });
             let commit = Some(Commit { id: (*commit).to_owned(), at: Timestamp(0), subject: String::new() });
+            let mut declarations = Vec::from_iter(declared.split(|word| *word == "+").map(read_object));
+            for service in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
+                service.succeeds.extend(
+                    value("prune=").filter(|_| !service.spec.routes.is_empty()).map(|it| key(it).name),
+                );
+            }
             Request::Release {
-                declarations: declared.split(|word| *word == "+").map(read_object).collect(),
+                declarations,
                 options: ReleaseOptions { commit, atomic },
                 newest_known: value("knows=").map(|number| number.parse().unwrap()),
             }
@@ -39,10 +47,44 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
 }
 
 pub(crate) fn described(release: &Release) -> String {
-    let commit = &release.options.commit.as_ref().unwrap().id;
+    if let Some(change) = &release.by_hand {
+        return format!("change {} is {}: {change}", release.number, release.status());
+    }
+    let commit = release.options.commit.as_ref().map_or("no commit", |commit| &commit.id);
     let line =
         format!("release {} of {commit} is {}: {}", release.number, release.state.as_str(), release.reason());
     line.trim_end_matches(": ").to_owned()
+}
+
+pub(crate) fn history(state: &State) -> Vec<String> {
+    let entries = state.history().map(|entry| described(entry));
+    let services = state.services().map(|service| {
+        let template = &state.revision(&service.key, service.revision).unwrap().template;
+        let is_current = |used: &model::ValueRef| {
+            state.value_sets().get(&used.set(&service.key.namespace)).map(|set| set.content) == used.content
+        };
+        let values = template.value_refs().map(|used| {
+            let set = state.value_sets().current(&used.set(&service.key.namespace)).unwrap();
+            let texts = String::from_iter(set.values.values().map(|value| String::from_utf8_lossy(&value.0)));
+            format!(", {} is {texts}{}", used.name, if is_current(used) { "" } else { " but not in use" })
+        });
+        let said = match template.main.env.get("SAY") {
+            Some(model::EnvValue::Text(text)) => text.as_str(),
+            _ => "",
+        };
+        let phase = service.rollout.phase.as_str();
+        let (name, replicas) = (&service.key.name, service.spec.replicas);
+        format!(
+            "{name}@{} says {said:?} {replicas} times, {phase}{}",
+            service.revision,
+            String::from_iter(values)
+        )
+    });
+    let handovers = state.handovers().iter().filter(|it| state.is_pending(it));
+    let handovers =
+        handovers.map(|it| format!("{} serves {} for {}", it.from.name, it.route.name(), it.to.name));
+    let volumes = state.volumes().iter().map(|volume| format!("volume {}", volume.key));
+    entries.chain(services).chain(handovers).chain(volumes).collect()
 }
 
 #[test]

@@ -339,6 +339,11 @@ impl Script {
                 cluster.printer.take();
                 releases.chain([shown(view)]).for_each(|line| cluster.printer.say(line));
             }
+            ["history"] => {
+                let lines = crate::releases::history(&cluster.checks.view(cluster.leader()?)?.state);
+                cluster.printer.take();
+                lines.into_iter().for_each(|line| cluster.printer.say(line));
+            }
             ["show"] => {
                 let leader = cluster.leader()?;
                 let line = format!("{leader}: {}", shown(cluster.checks.view(leader)?));

@@ -6994,6 +6994,9 @@ pub struct ReleasedService {
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "7")]
     pub failure: ::core::option::Option<ReleaseFailure>,
+    /// The volumes of a created service that did not exist before.
+    #[prost(string, repeated, tag = "8")]
+    pub new_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseFailure {
@@ -9962,6 +9965,9 @@ pub struct GetOverviewResponse {
     pub narrowed_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "8")]
     pub stale: ::core::option::Option<Staleness>,
+    /// The last release of each namespace, the newest first. At most 10.
+    #[prost(message, repeated, tag = "9")]
+    pub releases: ::prost::alloc::vec::Vec<StoredRelease>,
 }
 /// The possible age of a stale response.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -22,6 +22,7 @@ fn release() -> Release {
         revision: RevisionNumber(3),
         images: [("web:1".to_owned(), Digest::of_hash([1; 32]))].into(),
         waits_for: vec![key("web").name],
+        new_volumes: Vec::new(),
         failure: Some(ReleaseFailure { kind: FailureKind::Late, reason: "is late".to_owned() }),
     };
     Release {

@@ -9,6 +9,8 @@ use trust::permissions::{Permission, RequestScope, authorize};
 
 use crate::{access::Authorized, control::Control};
 
+const MAX_RELEASES: usize = 10;
+
 impl Control {
     pub(crate) async fn do_get_overview(
         &self,
@@ -31,7 +33,15 @@ impl Control {
         };
         let now = view.clock.cluster_time(crate::clock::now());
         let services = view.state.services().filter(|it| !asked.only_problems && is_meant(&it.key.namespace));
+        let mut seen = std::collections::BTreeSet::new();
+        let releases =
+            view.state.releases().rev().filter(|it| it.is_within(visible.as_ref())).filter(|release| {
+                let known = seen.len();
+                seen.extend(release.named_namespaces().filter(|name| is_meant(name)).cloned());
+                seen.len() > known
+            });
         Ok(v1::GetOverviewResponse {
+            releases: releases.take(MAX_RELEASES).map(|release| (&**release).into()).collect(),
             problems: allowed.filter_map(shown).collect(),
             is_complete: findings.is_complete,
             workloads: services.map(|service| summary(&view, service, now)).collect(),
