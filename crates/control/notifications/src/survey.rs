@@ -1,12 +1,13 @@
 //! The problems and deploys of one moment, and the part of them that concerns each receiver. Pure.
 //!
-//! A failed deploy is announced as a problem with its author, so only completed rollouts count as deploys.
+//! A failed deploy is announced as a problem with its author, so only completed rollouts count as deploys. The deploys
+//! of a release are announced together when it ends, and not at all if it was taken back.
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use model::{
     Author, DeployCursor, EventKind, FeatureLevel, Notice, NoticeEvent, Problem, ProblemKind, Receiver,
-    RevisionNumber, RolloutPhase, Service, ServiceKey, Subject, Timestamp,
+    Release, ReleaseState, RevisionNumber, RolloutPhase, Service, ServiceKey, Severity, Subject, Timestamp,
 };
 use problems::Findings;
 use store::{Observations, State};
@@ -21,26 +22,53 @@ const MAX_REASON_BYTES: usize = 400;
 const MAX_AFFECTED_BYTES: usize = 160;
 /// The limit of the other texts of a notice.
 const MAX_NAME_BYTES: usize = 250;
+/// The time for which a release that was taken back is worth a message.
+const NEWS: model::Millis = model::Millis::from_secs(3_600);
 
 #[derive(Debug)]
 pub struct Survey {
     state: State,
     observed: Observations,
     findings: Arc<Findings>,
-    /// One for each problem of `findings`.
+    /// One for each release that was taken back. Only receivers get these, because nothing needs repair.
+    returns: Vec<Problem>,
+    /// One for each problem of `findings` and `returns`.
     notices: Vec<Notice>,
-    /// The completed rollouts that the events still contain, oldest first.
-    deploys: Vec<(Timestamp, ServiceKey, RevisionNumber)>,
+    /// The completed rollouts that the events still contain, in the order in which they are due.
+    deploys: Vec<Deploy>,
     /// The services whose own problems may be hidden behind that of a node, or behind their paused rollout.
     overshadowed: BTreeSet<ServiceKey>,
 }
 
+#[derive(Debug)]
+struct Deploy {
+    /// The end of its release, which cursors name.
+    due: Timestamp,
+    completed: Timestamp,
+    key: ServiceKey,
+    to: RevisionNumber,
+}
+
+impl Deploy {
+    fn cursor(&self) -> DeployCursor {
+        DeployCursor { at: self.due, service: Some(self.key.clone()) }
+    }
+}
+
 impl Survey {
     pub fn new(state: State, observed: Observations, findings: Arc<Findings>) -> Survey {
-        let deploys = state.events().filter_map(|event| {
+        let mut deploys = Vec::from_iter(state.events().filter_map(|event| {
             let EventKind::RolloutCompleted { to } = event.kind else { return None };
-            Some((event.at, event.service.clone()?, to))
-        });
+            let key = event.service.clone()?;
+            Some(Deploy { due: due_at(&state, &key, event.at)?, completed: event.at, key, to })
+        }));
+        // A leader may set the time back. The order of the events is then the better one.
+        if deploys.is_sorted_by_key(|deploy| deploy.completed) {
+            deploys.sort_by_key(|deploy| deploy.due);
+        }
+        let mut returns =
+            Vec::from_iter(state.releases().filter_map(|release| failed_return(&state, release)));
+        returns.retain(|own| findings.problems.iter().all(|problem| problem.id() != own.id()));
         let has_failed = |key: &&ServiceKey| {
             state.service(key).is_some_and(|it| !matches!(it.rollout.phase, RolloutPhase::RolledBack { .. }))
         };
@@ -48,8 +76,14 @@ impl Survey {
         let failed = failed.filter_map(|problem| problem.subject.service()).filter(has_failed);
         let affected = findings.problems.iter().flat_map(|problem| &problem.affected);
         Survey {
-            notices: findings.problems.iter().map(|problem| notice(&state, problem)).collect(),
-            deploys: deploys.collect(),
+            notices: findings
+                .problems
+                .iter()
+                .chain(&returns)
+                .map(|problem| notice(&state, problem))
+                .collect(),
+            returns,
+            deploys,
             overshadowed: failed.chain(affected).cloned().collect(),
             state,
             observed,
@@ -59,19 +93,21 @@ impl Survey {
 
     /// The receiver of a namespace gets the texts that `wharf status` shows to the users of that namespace.
     pub(super) fn problems(&self, receiver: &Receiver) -> Vec<(Cow<'_, Notice>, Interest)> {
-        let problems = self.notices.iter().zip(&self.findings.problems).map(|(whole, problem)| {
-            let shown = match receiver.key.namespace {
-                None => Some(Cow::Borrowed(whole)),
-                Some(_) => problem
-                    .narrowed(|namespace| self.state.is_covered_by(receiver, Some(namespace)))
-                    .map(|narrowed| Cow::Owned(notice(&self.state, &narrowed))),
-            };
-            match (shown, self.interest(receiver, problem)) {
-                (Some(shown), interest) => (shown, interest),
-                (None, Interest::Unwanted) => (Cow::Borrowed(whole), Interest::Unwanted),
-                (None, _) => (Cow::Borrowed(whole), Interest::Elsewhere),
-            }
-        });
+        let problems = self.notices.iter().zip(self.findings.problems.iter().chain(&self.returns)).map(
+            |(whole, problem)| {
+                let shown = match receiver.key.namespace {
+                    None => Some(Cow::Borrowed(whole)),
+                    Some(_) => problem
+                        .narrowed(|namespace| self.state.is_covered_by(receiver, Some(namespace)))
+                        .map(|narrowed| Cow::Owned(notice(&self.state, &narrowed))),
+                };
+                match (shown, self.interest(receiver, problem)) {
+                    (Some(shown), interest) => (shown, interest),
+                    (None, Interest::Unwanted) => (Cow::Borrowed(whole), Interest::Unwanted),
+                    (None, _) => (Cow::Borrowed(whole), Interest::Elsewhere),
+                }
+            },
+        );
         problems.collect()
     }
 
@@ -81,13 +117,22 @@ impl Survey {
         let is_own = matches!(&problem.subject, Subject::Receiver(key) if *key == receiver.key);
         let is_silence =
             receiver.key.namespace.is_none() && self.findings.around_silence.contains(&problem.id());
-        if is_own || (problem.severity < receiver.least_severity && !is_deploy && !is_silence) {
+        let is_old =
+            self.returns.contains(problem) && problem.since.is_some_and(|at| state.latest().since(at) > NEWS);
+        if is_own || is_old || (problem.severity < receiver.least_severity && !is_deploy && !is_silence) {
             return Interest::Unwanted;
         }
         let fails_rollouts =
             matches!(problem.kind, ProblemKind::OutOfMemory | ProblemKind::CrashLoop | ProblemKind::NotReady);
         let service = problem.subject.service().and_then(|key| state.service(key));
-        match fails_rollouts && service.is_some_and(|service| is_deploying(service)) {
+        let is_decided_soon = |release: &Arc<Release>| {
+            release.options.atomic.is_some()
+                && !release.is_over()
+                && release.state != ReleaseState::AwaitsPromotion
+        };
+        let is_released = (fails_rollouts || problem.kind == ProblemKind::RolloutFailed)
+            && service.and_then(|it| state.release_of(&it.key)).is_some_and(is_decided_soon);
+        match is_released || fails_rollouts && service.is_some_and(|service| is_deploying(service)) {
             true => Interest::AfterRollout,
             false => Interest::Wanted,
         }
@@ -129,8 +174,7 @@ impl Survey {
 
     /// Returns the position of the last deploy before a time of the cluster.
     pub(super) fn cursor_before(&self, time: Timestamp) -> DeployCursor {
-        let last = self.deploys.iter().rfind(|(at, ..)| *at < time);
-        last.map(|(at, key, _)| DeployCursor { at: *at, service: Some(key.clone()) }).unwrap_or_default()
+        self.deploys.iter().rfind(|deploy| deploy.due < time).map(Deploy::cursor).unwrap_or_default()
     }
 
     pub(super) fn deploys_after(
@@ -139,15 +183,15 @@ impl Survey {
         cursor: &DeployCursor,
     ) -> Vec<(DeployCursor, Notice)> {
         // The position is better than the time, which a leader may set back.
-        let is_cursor = |at: &Timestamp, key| *at == cursor.at && Some(key) == cursor.service.as_ref();
-        let position = self.deploys.iter().rposition(|(at, key, _)| is_cursor(at, key));
+        let is_cursor = |it: &Deploy| {
+            [it.due, it.completed].contains(&cursor.at) && Some(&it.key) == cursor.service.as_ref()
+        };
+        let position = self.deploys.iter().rposition(is_cursor);
         let later = self.deploys.iter().skip(position.map_or(0, |position| position + 1));
         later
-            .filter(|(at, ..)| position.is_some() || *at > cursor.at)
-            .filter(|(_, key, _)| self.state.is_covered_by(receiver, Some(&key.namespace)))
-            .map(|(at, key, to)| {
-                (DeployCursor { at: *at, service: Some(key.clone()) }, self.deploy(key, *to))
-            })
+            .filter(|deploy| position.is_some() || deploy.due > cursor.at)
+            .filter(|deploy| self.state.is_covered_by(receiver, Some(&deploy.key.namespace)))
+            .map(|deploy| (deploy.cursor(), self.deploy(&deploy.key, deploy.to)))
             .collect()
     }
 
@@ -171,6 +215,47 @@ impl Survey {
             failing_routes: Vec::new(),
         }
     }
+}
+
+/// Returns when a rollout that has completed at a time is announced: at the end of its release. `None` before that, and if
+/// the release was taken back.
+fn due_at(state: &State, key: &ServiceKey, completed: Timestamp) -> Option<Timestamp> {
+    let last =
+        state.releases().rfind(|it| it.started_at <= completed && it.changes().any(|part| part.key == *key));
+    match last.filter(|release| !release.is_over() || completed <= release.since) {
+        None => Some(completed),
+        Some(release) => match release.state {
+            // Its time is that of the undo.
+            ReleaseState::Undone => Some(completed),
+            ReleaseState::TakenBack => None,
+            _ => release.is_over().then_some(release.since),
+        },
+    }
+}
+
+/// Describes a release that has failed and was to be taken back, until a later one declares one of its services.
+fn failed_return(state: &State, release: &Release) -> Option<Problem> {
+    let result = match release.state {
+        ReleaseState::TakenBack => "was taken back",
+        ReleaseState::Stuck => "could not be taken back",
+        _ => return None,
+    };
+    let (part, failure) = release.failures().next()?;
+    let (key, number) = (&part.key, release.number);
+    let reason = format!("release {number} {result}: {key} {}", failure.reason);
+    let command = format!("wharf rollout status --release={number} -n {}", key.namespace);
+    let mut later = state.releases().rev().take_while(|it| it.number > number);
+    let is_followed = later.any(|it| it.services.iter().any(|part| release.service(&part.key).is_some()));
+    (!is_followed).then(|| Problem {
+        since: Some(release.since),
+        ..Problem::new(
+            ProblemKind::RolloutFailed,
+            Severity::Warning,
+            Subject::Service(key.clone()),
+            reason,
+            command,
+        )
+    })
 }
 
 /// Whether a rollout to another revision will succeed or fail by itself. A stage may wait for a user for days.
@@ -197,12 +282,19 @@ fn affected(problem: &Problem) -> String {
 fn notice(state: &State, problem: &Problem) -> Notice {
     let service = problem.subject.service();
     let deployed = service.filter(|_| problem.kind == ProblemKind::RolloutFailed);
-    let failed = deployed.and_then(|key| Some((key, state.service(key)?.rollout.to)));
+    let returned = deployed
+        .and_then(|key| state.release_of(key))
+        .filter(|it| failed_return(state, it).is_some_and(|own| own.command == problem.command));
+    // The number of the occurrence, and its author.
+    let failed = returned.map(|release| (release.number, release.author.clone())).or_else(|| {
+        let revision = state.service(deployed?)?.rollout.to;
+        Some((revision.0, author(state, deployed?, revision)))
+    });
     let routes = problem.failing_routes.iter().filter(|_| state.level() >= FeatureLevel::REPAIRS);
     Notice {
         event: NoticeEvent::Began,
-        problem: match failed {
-            Some((_, revision)) => format!("{}{OCCURRENCE}{revision}", problem.id()),
+        problem: match &failed {
+            Some((number, _)) => format!("{}{OCCURRENCE}{number}", problem.id()),
             None => problem.id(),
         },
         kind: problem.kind.as_str().to_owned(),
@@ -211,14 +303,14 @@ fn notice(state: &State, problem: &Problem) -> Notice {
         service: service.cloned(),
         text: one_line(&problem.summary(), MAX_REASON_BYTES) + &affected(problem),
         command: one_line(&problem.command, MAX_NAME_BYTES),
-        author: failed.and_then(|(key, revision)| author(state, key, revision)),
+        author: failed.and_then(|(_, author)| author),
         failing_routes: routes.take(MAX_ROUTES).map(|route| one_line(&route.name, MAX_NAME_BYTES)).collect(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use model::{ReceiverFormat, Severity};
+    use model::ReceiverFormat;
 
     use super::*;
     use crate::examples::receiver;
