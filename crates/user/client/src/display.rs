@@ -181,6 +181,7 @@ pub fn revision_status<'a>(revision: &'a Revision, of: &Service) -> (&'static st
             ("untried", "undone or replaced before it became stable")
         }
         RevisionStatus::Untried => ("untried", ""),
+        RevisionStatus::Stable if revision.is_taken_back => ("stable", "taken back with its release"),
         RevisionStatus::Stable => ("stable", ""),
         RevisionStatus::Failed { reason } => ("failed", reason),
     }

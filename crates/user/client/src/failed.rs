@@ -49,15 +49,15 @@ impl<'a> Failed<'a> {
 
     /// The differences of the failed revision from the one that runs.
     pub fn changes(&self) -> Vec<Change> {
-        self.instead.map(|runs| changes_between(self.service, runs, self.revision)).unwrap_or_default()
+        self.instead.map(|runs| changes_between(self.service, Some(runs), self.revision)).unwrap_or_default()
     }
 }
 
 /// Returns the differences between the templates of two revisions of a service. They contain no values of secrets.
-pub fn changes_between(service: &Service, old: &Revision, new: &Revision) -> Vec<Change> {
+pub fn changes_between(service: &Service, old: Option<&Revision>, new: &Revision) -> Vec<Change> {
     let spec =
         |of: &Revision| ServiceSpec { template: (*of.template).clone().into(), ..service.spec.to_inner() };
-    let (old, new) = (spec(old), spec(new));
+    let (old, new) = (old.map(spec), spec(new));
     let declared = |spec| Declared { spec, ..Declared::from(service) };
-    manifest::diff(Some(declared(&old)), declared(&new))
+    manifest::diff(old.as_ref().map(declared), declared(&new))
 }

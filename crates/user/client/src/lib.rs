@@ -26,6 +26,7 @@ pub mod namespaces;
 pub mod nodes;
 pub mod overview;
 pub mod query;
+pub mod releases;
 pub mod routes;
 pub mod status;
 pub mod value_sets;

@@ -19,6 +19,8 @@ pub struct Overview {
     pub is_complete: bool,
     /// Sorted by namespace and name.
     pub workloads: Vec<Workload>,
+    /// The last release of the namespaces with the latest ones, the newest first.
+    pub releases: Vec<model::Release>,
     pub nodes: v1::HostCount,
     pub servers: v1::HostCount,
     /// The time of the server's clock.
@@ -102,6 +104,14 @@ async fn without_leader(
 }
 
 impl Overview {
+    /// Iterates over the last releases that were taken back within a day.
+    pub fn taken_back(&self) -> impl Iterator<Item = &model::Release> {
+        let is_recent = |at| self.now.since(at) < model::Millis::from_secs(24 * 3_600);
+        self.releases
+            .iter()
+            .filter(move |it| it.state == model::ReleaseState::TakenBack && is_recent(it.since))
+    }
+
     fn read(mut answer: v1::GetOverviewResponse) -> Result<Overview, DecodeError> {
         let unknown = answer.problems.iter_mut().filter(|it| v1::Severity::try_from(it.severity).is_err());
         unknown.for_each(|problem| problem.set_severity(v1::Severity::Warning));
@@ -109,6 +119,7 @@ impl Overview {
             problems: answer.problems.into_iter().map(Problem::try_from).collect::<Result<_, _>>()?,
             is_complete: answer.is_complete,
             workloads: answer.workloads.into_iter().map(Workload::read).collect::<Result<_, _>>()?,
+            releases: answer.releases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             nodes: answer.nodes.unwrap_or_default(),
             servers: answer.servers.unwrap_or_default(),
             now: Timestamp(answer.now_unix_ms),

@@ -13,6 +13,11 @@ pub fn job(key: &ServiceKey) -> String {
     format!("/jobs/{}/{}", key.namespace, key.name)
 }
 
+pub fn release(release: &model::Release) -> String {
+    let namespace = release.named_namespaces().next().map(model::Name::as_str).unwrap_or_default();
+    format!("/releases/{namespace}/{}", release.number)
+}
+
 pub fn volume(key: &VolumeKey) -> String {
     format!("/volumes/{}/{}.{}", key.namespace, key.name, key.slot)
 }

@@ -31,7 +31,9 @@ impl Tone {
     /// Returns the tone of a state that [`client::display`] has named.
     pub fn of_state(word: &str) -> Tone {
         match word {
-            "running" | "ready" | "completed" | "succeeded" | "stable" | "valid" | "in use" => Tone::Good,
+            "running" | "ready" | "completed" | "succeeded" | "deployed" | "stable" | "valid" | "in use" => {
+                Tone::Good
+            }
             "assigned" | "preparing" | "prepared" | "progressing" | "stopping" | "deleting" | "draining" => {
                 Tone::Busy
             }

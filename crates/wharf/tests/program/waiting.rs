@@ -266,8 +266,7 @@ fn scaling_to_0_waits_for_the_last_process() {
         fake.now(vec![v1::ServiceStatus { replicas: Vec::new(), ..stopping() }]);
     });
     assert_eq!(ended.code, 0, "{ended:#?}");
-    let told = ["web: stopping, 1 replica left", "✓ web runs revision 2 with 0 replicas"];
-    assert!(told.iter().all(|line| ended.stdout.contains(line)), "{ended:#?}");
+    assert!(ended.stdout.contains("✓ web runs revision 2 with 0 replicas after"), "{ended:#?}");
     fake.stop();
 }
 

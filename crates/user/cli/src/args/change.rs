@@ -7,7 +7,7 @@ use client::Consistency;
 use model::Name;
 
 use super::{
-    ComposeOptions, Kind, ListOptions, OneService, OptionalService, OutputFormat, Pull, Selector,
+    ComposeOptions, Kind, ListOptions, OneService, OptionalService, Output, OutputFormat, Pull, Selector,
     SeveralServices, Stale,
     kind::{leading_kind, with_kind},
     value::read_duration,
@@ -25,7 +25,7 @@ pub struct Waiting {
     /// Wait until the rollout has ended; the exit code is its result
     #[arg(long)]
     pub wait: bool,
-    /// Stop waiting after this time (exit code 5); the change itself continues
+    /// Stop waiting after this time (exit code 5); the change continues, unless it is --atomic
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = read_duration)]
     pub timeout: Duration,
 }
@@ -95,11 +95,37 @@ pub struct Apply {
     /// Deploy nothing if a newer Git commit is deployed (exit code 7)
     #[arg(long)]
     pub refuse_older: bool,
-
+    #[command(flatten)]
+    pub result: ReleaseOutput,
     #[command(flatten)]
     pub waiting: Waiting,
     #[command(flatten)]
     pub consent: crate::args::Consent,
+}
+
+#[derive(Clone, Debug, Default, ClapArgs)]
+pub struct ReleaseOutput {
+    /// Print the release with the result of each service: json, yaml or jsonpath=TEMPLATE. Progress goes to standard error
+    #[arg(short, long, value_name = "FORMAT", value_parser = read_data_format)]
+    output: Option<Output>,
+}
+
+fn read_data_format(text: &str) -> Result<Output, String> {
+    let known = Output::read(text).transpose()?.filter(Output::is_data);
+    known.ok_or_else(|| "use json, yaml or jsonpath=TEMPLATE".to_owned())
+}
+
+impl ReleaseOutput {
+    /// Returns the format, and keeps progress away from standard output if that is one for programs.
+    pub fn reserve(&self, is_dry_run: bool) -> Result<Output, Failure> {
+        let Some(output) = self.output.clone() else { return Ok(Output::Table) };
+        if is_dry_run {
+            return Err(Failure::new("a dry run makes no release that --output could print")
+                .help("`wharf diff -f FILE -o json` prints the changes"));
+        }
+        crate::output::reserve_stdout();
+        Ok(output)
+    }
 }
 
 #[derive(Clone, Debug, ClapArgs)]
@@ -302,17 +328,21 @@ pub struct Restart {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Rollout {
-    /// Show the progress of a rollout; the exit code is its result
+    /// Show the progress of a rollout, or without a service of the last release; the exit code is its result
     #[command(
         after_help = "Exit codes: as for `wharf apply --wait`. Without --wait, 9 means that the rollout is in progress.
 
 Examples:
   wharf rollout status web          show the progress
-  wharf rollout status web --wait   wait for the result"
+  wharf rollout status web --wait   wait for the result
+  wharf rollout status              show the last release, with the result of each service"
     )]
     Status {
         #[command(flatten)]
-        service: OneService,
+        service: OptionalService,
+        /// Show a whole release: that with this number, or else the last one
+        #[arg(long, value_name = "N", require_equals = true)]
+        release: Option<Option<u64>>,
         #[command(flatten)]
         waiting: Waiting,
         #[command(flatten)]
@@ -322,11 +352,18 @@ Examples:
     },
     /// List the revisions of a service, or without one the releases, with their results and authors
     #[command(after_help = "Examples:
-  wharf rollout history web   list the revisions of a service
-  wharf rollout history       list the releases of the namespace")]
+  wharf rollout history web                list the revisions of a service
+  wharf rollout history web --revision 7   show what one of them has changed
+  wharf rollout history                    list the releases of the namespace, and the changes by hand")]
     History {
         #[command(flatten)]
         service: OptionalService,
+        /// Show what this revision has changed
+        #[arg(long, value_name = "N", requires = "service", add = completion::revisions())]
+        revision: Option<u64>,
+        /// Include the changes by hand in every format, as tables do
+        #[arg(long, conflicts_with = "service")]
+        all: bool,
         #[command(flatten)]
         list: ListOptions,
         #[command(flatten)]
@@ -376,12 +413,16 @@ Examples:
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// End a rollout, and return to the previous revision
-    #[command(after_help = "Example:
-  wharf rollout abort web --wait   stop a bad deploy, and wait for the old replicas")]
+    /// End a rollout, or without a service the last release, and return to what ran before
+    #[command(after_help = "Examples:
+  wharf rollout abort web --wait   stop a bad deploy, and wait for the old replicas
+  wharf rollout abort --wait       take back all services of the release that is under way")]
     Abort {
         #[command(flatten)]
-        service: OneService,
+        service: OptionalService,
+        /// End a whole release: that with this number, or else the last one
+        #[arg(long, value_name = "N", require_equals = true)]
+        release: Option<Option<u64>>,
         #[command(flatten)]
         waiting: Waiting,
     },

@@ -55,8 +55,8 @@ pub use self::{
     audit::Audit,
     block::Block,
     change::{
-        Apply, Delete, Diff, Images, ManifestFiles, Restart, Rm, Rollout, Scale, Subfolders, Variables,
-        Waiting,
+        Apply, Delete, Diff, Images, ManifestFiles, ReleaseOutput, Restart, Rm, Rollout, Scale, Subfolders,
+        Variables, Waiting,
     },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE},

@@ -38,6 +38,8 @@ pub struct Input {
     pub wanted_builds: Wanted,
     /// `--quiet-build`.
     pub hides_builds: bool,
+    /// The format in which a deploy prints its release, if that is one for programs.
+    pub output: crate::args::Output,
     /// Whether the command ends with its deploy, so that slow work for later deploys can follow that.
     pub defers_first_pushes: bool,
     /// The services for whose readiness a first deploy does not wait.
@@ -81,6 +83,7 @@ impl Input {
             folder: projects.first().map_or_else(|| ".".into(), |project| project.directory.clone()),
             wanted_builds: Wanted::All,
             hides_builds: false,
+            output: Default::default(),
             defers_first_pushes: false,
             only_started: BTreeSet::new(),
             started_later: BTreeSet::new(),

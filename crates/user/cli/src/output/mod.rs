@@ -60,6 +60,15 @@ pub fn be_plain() {
     PLAIN.store(true, Ordering::Relaxed);
 }
 
+/// Set by `--output` of a deploy, once at the start.
+static ONLY_DATA: AtomicBool = AtomicBool::new(false);
+
+/// Prints progress on standard error from now on, so that standard output has only the result.
+pub fn reserve_stdout() {
+    be_plain();
+    ONLY_DATA.store(true, Ordering::Relaxed);
+}
+
 pub fn is_quiet() -> bool {
     QUIET.load(Ordering::Relaxed)
 }
@@ -84,8 +93,8 @@ pub fn write_raw(mut to: impl Write, bytes: &[u8]) -> Result<(), Failure> {
 /// Prints a progress message as a line on standard output. Write errors are ignored: a deployment continues without a
 /// reader, and its exit code counts.
 pub fn say(line: impl std::fmt::Display) {
-    if is_quiet() {
-        return;
+    if is_quiet() || ONLY_DATA.load(Ordering::Relaxed) {
+        return eprint(&format!("{line}\n"));
     }
     let mut out = anstream::stdout().lock();
     let _ = writeln!(out, "{}", harmless(&masks::masked(&line.to_string()))).and_then(|()| out.flush());

@@ -88,7 +88,7 @@ pub fn service(change: &ServiceChange, detail: Detail) -> String {
             return format!("{name} {created}: {}\n{runs}{access}{closed}", summary(spec));
         }
         Outcome::Created => format!("{name} {created}\n"),
-        Outcome::Changed if result.rollout || change.declared.is_none() => {
+        Outcome::Changed if result.rollout || change.declared.is_none() && !change.changes_routes() => {
             format!("{name} {changed}: {}\n", new_revision(spec, revision))
         }
         Outcome::Changed if result.paused_revision.is_some() && !change.is_job => {

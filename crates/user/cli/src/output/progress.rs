@@ -134,6 +134,12 @@ impl Progress {
         self.close(name, &"•".yellow().to_string(), text, false);
     }
 
+    /// Ends an operation without a result of its own.
+    pub fn forget(&mut self, name: &str) {
+        self.open.remove(name);
+        self.draw();
+    }
+
     fn close(&mut self, name: &str, mark: &str, text: &str, good: bool) {
         self.open.remove(name);
         self.clear();

@@ -243,12 +243,12 @@ pub fn releases(releases: &[model::Release], clock: &Clock, width: Width) -> Tab
         let changes = release.changes().map(|part| format!("{}@{}", part.key.name, part.revision));
         let normal = vec![
             release.number.to_string(),
-            release.state.as_str().to_owned(),
+            release.status().to_owned(),
             clock.age(release.started_at),
             release.options.commit.as_ref().map_or(of_job, |commit| commit.id.clone()),
             name,
             text_or_dash(&Vec::from_iter(changes).join(",")),
-            text_or_dash(&release.reason()),
+            text_or_dash(&release.by_hand.clone().unwrap_or_else(|| release.reason())),
         ];
         width.cells(normal, || vec![repository, job])
     };

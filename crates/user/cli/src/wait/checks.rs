@@ -1,4 +1,4 @@
-//! Reports a new replica that runs but keeps failing its health check, long before its deadline ends the rollout.
+//! Reports a new replica that runs but keeps failing its health check or lacks memory, long before its deadline ends the rollout.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,9 +9,12 @@ use client::{
     Client,
     display::container_name,
     status::{ReplicaView, ServiceView},
-    wait::last_log_lines::{self, LogSource},
+    wait::{
+        hints,
+        last_log_lines::{self, LogSource},
+    },
 };
-use model::{ContainerObserved, Desired, Millis, ReplicaId, RevisionNumber, ServiceKey};
+use model::{ContainerObserved, ContainerState, Desired, Millis, ReplicaId, RevisionNumber, ServiceKey};
 
 use super::exits::with_log_lines;
 use crate::output::progress::Progress;
@@ -35,6 +38,7 @@ struct Failing {
     lines: Vec<String>,
     /// The time that the replica has after its start, if it is part of an update.
     deadline: Option<Millis>,
+    has_migration: bool,
 }
 
 impl CheckReporter {
@@ -43,22 +47,29 @@ impl CheckReporter {
         let (key, rollout) = (&found.service.key, &found.service.rollout);
         let earlier = self.failing.get(key).map(|failing| (failing.replica, failing.due));
         let is_earlier = |view: &ReplicaView| earlier.is_some_and(|(id, _)| id == view.replica.id);
-        if found.replicas.iter().any(|view| is_earlier(view) && view.is_ready()) {
+        // Exits have their own report.
+        let has_exited = |view: &ReplicaView| {
+            let mut containers = view.observed.iter().flat_map(|seen| &seen.containers);
+            containers.any(|it| matches!(it.state, ContainerState::BackingOff { .. }))
+        };
+        if found.replicas.iter().any(|view| is_earlier(view) && (view.is_ready() || has_exited(view))) {
             self.failing.remove(key);
         }
         let new = found
             .replicas
             .iter()
             .filter(|it| it.replica.revision == rollout.to && it.replica.desired == Desired::Running);
-        let failing = new.filter_map(|view| Some((view, failing_container(view)?)));
+        let failing =
+            new.filter(|view| !has_exited(view)).filter_map(|view| Some((view, failing_container(view)?)));
         let Some((view, container)) = failing.max_by_key(|(view, _)| is_earlier(view)) else { return };
         let spec = &found.service.spec;
         let declared = spec.template.containers().find(|it| it.name == container.name);
         let patience = declared
             .and_then(|it| spec.unhealthy_after(it, container))
             .map_or(MAX_PATIENCE, |it| it.min(MAX_PATIENCE));
+        let patience = if container.limits.memory > 0 { Millis::ZERO } else { patience };
         let due = earlier
-            .filter(|_| is_earlier(view))
+            .filter(|_| is_earlier(view) && patience > Millis::ZERO)
             .map_or(Instant::now() + Duration::from_millis(patience.0), |(_, due)| due);
         let output = last_log_lines::of_check(container).into_iter().map(|line| format!("check | {line}"));
         let failing = Failing {
@@ -67,6 +78,7 @@ impl CheckReporter {
             name: container_name(key, Some(view.replica.slot.get()), container.name.as_str()),
             due,
             lines: output.chain(container.limits.descriptions()).collect(),
+            has_migration: !spec.template.pre_deploy.is_empty(),
             deadline: rollout.from.filter(|from| *from != rollout.to).map(|_| spec.update.healthy_deadline),
         };
         self.failing.insert(key.clone(), failing);
@@ -80,6 +92,8 @@ impl CheckReporter {
             }
             let (name, revision) = (&failing.name, LogSource::Revision(failing.revision));
             let lines = last_log_lines::read(client, key, revision).await;
+            let evidence = [lines.as_deref().unwrap_or_default(), &failing.lines].concat();
+            let hint = hints::migration(&evidence).filter(|_| !failing.has_migration);
             progress.note(&with_log_lines(
                 &format!("{name} runs, but is not healthy"),
                 lines,
@@ -87,9 +101,9 @@ impl CheckReporter {
             ));
             failing.lines.iter().for_each(|line| progress.note(&format!("    {line}")));
             if let Some(deadline) = failing.deadline {
+                let hint = hint.map(|hint| format!(". {hint}")).unwrap_or_default();
                 progress.note(&format!(
-                    "  help: the deploy waits for the health check until {deadline} after the start of {name}. If the \
-                     check needs a migration, run that before the new replicas start, with `preDeploy`"
+                    "  help: the deploy waits until {deadline} after the start of {name}{hint}"
                 ));
             }
         }
@@ -110,5 +124,7 @@ impl CheckReporter {
 }
 
 fn failing_container(view: &ReplicaView) -> Option<&ContainerObserved> {
-    view.observed.as_ref()?.containers.iter().find(|container| container.failed_check.is_some())
+    let is_failing =
+        |it: &&ContainerObserved| it.failed_check.is_some() || it.limits.memory > 0 && !view.is_ready();
+    view.observed.as_ref()?.containers.iter().find(is_failing)
 }

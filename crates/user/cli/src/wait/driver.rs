@@ -56,6 +56,13 @@ impl Driver {
         }
     }
 
+    /// Creates the driver for a change, whose log omits the steps that pass quickly.
+    pub fn brief(timeout: Duration) -> Driver {
+        let mut progress = Progress::new();
+        progress.omit_brief_steps();
+        Driver::new(progress, timeout)
+    }
+
     /// Runs a wait until Ctrl-C, which ends only the waiting. `continues` says so in words.
     pub async fn until_ctrl_c(
         &mut self,
@@ -133,9 +140,10 @@ impl Driver {
                 return None;
             }
         };
-        match outcome == Outcome::AwaitsPromotion {
-            true => self.progress.suspend(name, &text),
-            false => self.progress.end(name, outcome == Outcome::Done, &text),
+        match outcome {
+            _ if text.is_empty() => self.progress.forget(name),
+            Outcome::AwaitsPromotion => self.progress.suspend(name, &text),
+            _ => self.progress.end(name, outcome == Outcome::Done, &text),
         }
         self.ended.insert(name.to_owned(), outcome);
         Some(outcome)

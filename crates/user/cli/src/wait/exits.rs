@@ -43,6 +43,8 @@ pub struct ExitReporter {
 struct Reported {
     exits: usize,
     last: Vec<String>,
+    last_cause: String,
+    has_repeated: bool,
     /// A node did not return log lines. Later exits are reported without them, to avoid further delays.
     is_unreadable: bool,
     has_hint: bool,
@@ -55,6 +57,7 @@ struct NewExit {
     replica: ReplicaId,
     /// The name of the replica and the cause of the exit.
     heading: String,
+    cause: String,
     /// `false` if the container could not be started. Then it has no log lines.
     has_run: bool,
 }
@@ -70,7 +73,7 @@ impl ExitReporter {
     ) {
         let new: Vec<NewExit> =
             targets.into_iter().flat_map(|target| self.find_new(target, answer)).collect();
-        for NewExit { service, replica, heading, has_run } in new {
+        for NewExit { service, replica, heading, cause, has_run } in new {
             let told = self.services.entry(service.clone()).or_default();
             told.exits += 1;
             if told.exits > MAX_REPORTED_EXITS {
@@ -85,11 +88,22 @@ impl ExitReporter {
                 false => Ok(Vec::new()),
             };
             told.is_unreadable |= lines.is_err();
+            // One repetition shows that the exit was no accident.
+            let is_same = lines.as_ref().is_ok_and(|lines| *lines == told.last) && told.last_cause == cause;
+            told.last_cause = cause;
+            if std::mem::replace(&mut told.has_repeated, is_same) && is_same {
+                continue;
+            }
             progress.note(&with_log_lines(&heading, lines, &mut told.last));
             if !told.has_hint
                 && let Some(found) = answer.service(&service)
             {
                 told.has_hint = note_hint(&told.last, found, progress);
+                let (update, is_first) = (&found.service.spec.update, found.service.rollout.from.is_none());
+                if is_same && is_first && !update.fail_fast && !std::mem::replace(&mut told.has_hint, true) {
+                    let deadline = update.healthy_deadline;
+                    progress.note(&format!("  help: a first deploy tolerates exits for {deadline}, unless `update.failFast` is set"));
+                }
             }
         }
     }
@@ -218,7 +232,8 @@ impl ExitReporter {
                 let replica_name = container_name(service, Some(slot.get()), container.as_str());
                 let has_run = !matches!(exit.cause, ExitCause::NotStarted { .. });
                 let heading = format!("{replica_name} {}", describe(exit));
-                new.push(NewExit { service: service.clone(), replica: *replica, heading, has_run });
+                let cause = exit.cause.to_string();
+                new.push(NewExit { service: service.clone(), replica: *replica, heading, cause, has_run });
             }
         }
         new

@@ -2,11 +2,12 @@
 //!
 //! [`follow`] watches the services of several targets. [`client::wait`] judges each status, and the [`Driver`] shows the
 //! verdicts. The output of jobs and of `preDeploy` commands is printed before the result ([`runs`]). Finally, the routes
-//! of the deployed services have to work ([`routes`]).
+//! of the deployed services have to work ([`routes`]). [`release`] adds the leader's verdict about a whole release.
 
 mod checks;
 mod driver;
 mod exits;
+pub mod release;
 mod routes;
 mod runs;
 
@@ -48,7 +49,7 @@ pub async fn if_requested(
     targets: Vec<WaitTarget>,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    if waiting.wait { interruptible(client, targets, waiting.timeout).await } else { Ok(Code::Done) }
+    after_change(client, targets, waiting, Scope::Routes).await
 }
 
 /// Waits as [`if_requested`] does, after a change that can neither break nor repair a route. Problems of routes are only
@@ -58,10 +59,18 @@ pub async fn for_replicas(
     targets: Vec<WaitTarget>,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    if waiting.wait {
-        with_advice(client, targets, waiting.timeout, Scope::Replicas).await
-    } else {
-        Ok(Code::Done)
+    after_change(client, targets, waiting, Scope::Replicas).await
+}
+
+async fn after_change(
+    client: &mut Client,
+    targets: Vec<WaitTarget>,
+    waiting: &Waiting,
+    scope: Scope,
+) -> Result<Code, Failure> {
+    match waiting.wait {
+        true => with_advice(client, targets, scope, &mut Driver::brief(waiting.timeout)).await,
+        false => Ok(Code::Done),
     }
 }
 
@@ -71,21 +80,21 @@ pub async fn interruptible(
     targets: Vec<WaitTarget>,
     timeout: Duration,
 ) -> Result<Code, Failure> {
-    with_advice(client, targets, timeout, Scope::Routes).await
+    with_advice(client, targets, Scope::Routes, &mut Driver::new(Progress::new(), timeout)).await
 }
 
 /// Like [`interruptible`], for any scope.
-pub async fn with_advice(
+async fn with_advice(
     client: &mut Client,
     targets: Vec<WaitTarget>,
-    timeout: Duration,
     scope: Scope,
+    driver: &mut Driver,
 ) -> Result<Code, Failure> {
     let advice = targets.iter().map(WaitTarget::follow_up_advice);
     let mut advice: Vec<String> = ["the change continues".to_owned()].into_iter().chain(advice).collect();
     advice.dedup();
     let waiting = async |driver: &mut Driver| follow(client, targets, scope, driver).await;
-    let result = Driver::new(Progress::new(), timeout).until_ctrl_c(&advice.join("\n"), waiting).await;
+    let result = driver.until_ctrl_c(&advice.join("\n"), waiting).await;
     result.map_err(|failure| failure.help(advice.join("; ")))
 }
 
@@ -101,14 +110,11 @@ pub async fn follow(
     }
     let query = StatusQuery::named(targets.iter().map(WaitTarget::service)).with_events(exits::EVENT_LIMIT);
     let released = match &scope {
-        Scope::Release(released) => {
-            driver.progress.omit_brief_steps();
-            released.clone()
-        }
+        Scope::Release(released) => released.clone(),
         Scope::Replicas | Scope::Routes => Released::default(),
     };
     let mut watch =
-        StatusWatch::after_change(client, &StatusQuery { releases_from: released.atomic, ..query });
+        StatusWatch::after_change(client, &StatusQuery { releases_from: released.number, ..query });
     let mut open: BTreeMap<_, _> = targets.into_iter().map(|it| (it.service().to_string(), it)).collect();
     let mut follower = Follower { released, ..Follower::default() };
     while driver.next_round() {
@@ -143,8 +149,8 @@ pub async fn follow(
     match driver.worst().is_deployed() {
         true => report(&rollouts::warnings(&answer)),
         false => {
-            let failed =
-                answer.services.iter().filter(|it| results.get(&it.service.key) != Some(&Outcome::Done));
+            let has_failed = |key| !matches!(results.get(key), Some(Outcome::Done | Outcome::Superseded));
+            let failed = answer.services.iter().filter(|it| has_failed(&it.service.key));
             exits.explain(client, failed, &outputs, &mut driver.progress).await;
         }
     }
@@ -205,7 +211,6 @@ impl Follower {
         let verdict = match (rollouts::evaluate(target, found, &answer.nodes), found) {
             (verdict, None) => verdict,
             (Verdict::Open(step, doubt), Some(found)) => {
-                let doubt = rollouts::failed_dependency(found, &self.results).or(doubt);
                 Verdict::Open(step, doubt.or_else(|| rollouts::slow_upgrade(found, began..=answer.now)))
             }
             (Verdict::Ended(..), Some(found)) if self.outputs.is_behind(found) => return None,
@@ -215,7 +220,11 @@ impl Follower {
                     .unwrap_or_else(|| Verdict::Ended(outcome, complete(target, found, began, outcome, text)))
             }
         };
-        Some(self.released.judge(target.service(), verdict, answer))
+        let blocked = found.and_then(|found| rollouts::failed_dependency(found, &self.results));
+        Some(match self.released.judge(target.service(), verdict, answer) {
+            Verdict::Open(step, doubt) => Verdict::Open(step, blocked.or(doubt)),
+            ended => ended,
+        })
     }
 
     /// Describes the step at which the deadline finds a target.

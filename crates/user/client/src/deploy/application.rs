@@ -75,13 +75,15 @@ impl Application {
             Some(name) => Some(name.to_string()),
             None if deciding.is_empty() && options.of_orphans.is_some() => options.of_orphans.clone(),
             None => {
+                let of_services = by_owner(known.keys().filter(|key| key.as_service().is_some()), known);
                 if !has_services {
-                    let of_services = by_owner(known.keys().filter(|key| key.as_service().is_some()), known);
                     deciding.retain(|owner, _| !of_services.contains_key(owner));
                 }
                 let only = deciding.keys().next().filter(|_| deciding.len() == 1);
                 let candidates = if deciding.is_empty() { &by_owner(keys(), known) } else { &deciding };
-                if options.prune && only.is_none() && !candidates.is_empty() {
+                // A first release that was taken back leaves only configs and secrets.
+                let matters = |owner: &&str| !has_services || of_services.contains_key(owner);
+                if options.prune && only.is_none() && candidates.keys().any(matters) {
                     return Err(ambiguous(candidates, known));
                 }
                 only.map(|name| (*name).to_owned())

@@ -34,7 +34,7 @@ use self::{
     inventory::Inventory,
     prune::Pruning,
 };
-use crate::{Client, Error, amend::Expected};
+use crate::{Client, Error, amend::Expected, levels::server_level};
 
 #[derive(Debug)]
 pub struct Deployment {
@@ -83,8 +83,15 @@ impl Deployment {
             pruning.find_volumes(client).await?;
         }
         keep_owners(&mut declared, &known);
+        pruning.iter().for_each(|pruning| pruning.name_predecessors(&mut declared));
         let plan = dry_run::plan(client, declared, &mut expected, unbuilt).await;
-        let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
+        let mut plan =
+            plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
+        let moved =
+            moved_routes::warnings(&Vec::from_iter(plan.declared_services().map(|it| it.result.clone())));
+        if !moved.is_empty() && server_level(client).await? < model::FeatureLevel::GOVERNING_RELEASES {
+            plan.moved_routes = moved;
+        }
         let (mut origins, changed) = (options.origins.clone(), plan.changed_services());
         origins.retain(|key, _| options.takes_over || changed.contains(key));
         Ok(Deployment {
@@ -117,6 +124,12 @@ impl Deployment {
             }
         }
         atomic
+    }
+
+    /// Whether a service that is to be pruned hands routes over. It has to stay until its successor serves.
+    pub fn replaces_routed_service(&self) -> bool {
+        let is_pruned = |service| self.deletions().any(|key| key.as_service() == Some(service));
+        self.plan.services.iter().any(|service| service.changes_routes() && is_pruned(&service.key))
     }
 
     pub fn has_changes(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Warns of routes that move to a new service, which has no ready replica when the proxies switch.
+//! Warns of routes that move to a new service, for older servers. They switch before it has a ready replica.
 
 use proto::v1::{self, apply_result::Outcome};
 

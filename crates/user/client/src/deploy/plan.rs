@@ -8,7 +8,7 @@ use model::{
 };
 use proto::v1::{self, apply_result::Outcome};
 
-use super::{ServiceChange, hidden_domains, moved_routes};
+use super::{ServiceChange, hidden_domains};
 use crate::{
     Client, Error,
     amend::{self, Expected},
@@ -26,6 +26,8 @@ pub struct Plan {
     pub services: Vec<ServiceChange>,
     /// The release that an apply has begun or joined.
     pub release: Option<model::Release>,
+    /// The warnings about routes that an older server cannot hand over.
+    pub(super) moved_routes: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -125,8 +127,7 @@ impl Plan {
 
     /// Returns the warnings about routes, values, replicas that will not fit, and names.
     pub fn warnings(&self) -> Vec<String> {
-        let results: Vec<v1::ApplyResult> = self.declared_services().map(|it| it.result.clone()).collect();
-        let mut warnings = moved_routes::warnings(&results);
+        let mut warnings = self.moved_routes.clone();
         for service in &self.services {
             warnings.extend(service.result.value_warnings.iter().cloned().chain(service.unfit_warnings()));
             warnings.extend(service.repair_warning());

@@ -77,6 +77,16 @@ impl Pruning {
         }
     }
 
+    /// Lets the declared services take the routes of the deleted ones, as after a rename.
+    pub(super) fn name_predecessors(&self, declared: &mut [Declaration]) {
+        let services = declared.iter_mut().filter_map(Declaration::as_service_mut);
+        for service in services.filter(|service| !service.spec.routes.is_empty()) {
+            let deleted = self.deleted.iter().filter_map(ObjectKey::as_service);
+            let neighbours = deleted.filter(|key| key.namespace == service.key.namespace);
+            service.succeeds = neighbours.map(|key| key.name.clone()).collect();
+        }
+    }
+
     pub async fn find_volumes(&mut self, client: &mut Client) -> Result<(), Error> {
         let services = || self.deleted.iter().filter_map(ObjectKey::as_service);
         let is_left = |shown: &&VolumeView| {

@@ -139,6 +139,13 @@ impl ServiceChange {
         self.outcome != Outcome::Unchanged && (self.previous.is_none() || !self.comparisons().is_empty())
     }
 
+    pub fn changes_routes(&self) -> bool {
+        self.previous
+            .as_ref()
+            .zip(self.resolved.as_ref())
+            .is_some_and(|(old, new)| old.spec.routes != new.routes)
+    }
+
     /// Whether the apply itself starts a run.
     pub fn starts_run(&self) -> bool {
         let spec = self.resolved.as_ref().or(self.spec()).filter(|_| self.outcome != Outcome::Unchanged);
@@ -173,6 +180,21 @@ impl ServiceChange {
         Some(format!(
             "{} is no longer restarted {fault}; `repairs: {{restart: always}}` asks for that",
             self.name()
+        ))
+    }
+
+    /// Returns a warning if data could keep a failed atomic release from being taken back.
+    pub fn atomic_warning(&self) -> Option<String> {
+        let ((_, runs), new) = self.before().zip(self.resolved.as_ref()).filter(|_| !self.is_job)?;
+        let mounts = new.update.upgraded_mounts(&new.template, runs);
+        let names =
+            Vec::from_iter(mounts.map(|mount| mount.volume().map_or(mount.target(), model::Name::as_str)))
+                .join(", ");
+        (!names.is_empty()).then(|| format!(
+            "--atomic cannot take back this release once the new image of {} has started on its data in {names}; if \
+             older images can use that data, as with uploads, add `update: {{allowDowngrade: [{names}]}}` to the service, \
+             or `x-wharf: {{allowDowngrade: true}}` to the volume of a Compose file",
+            self.key
         ))
     }
 

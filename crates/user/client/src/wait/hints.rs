@@ -8,6 +8,26 @@ use crate::text::printable;
 const DENIALS: [&str; 4] = ["permission denied", "eacces", "accessdenied", "not readable"];
 /// How shells and `env` print a word that ends with a carriage return. `·` stands for the character itself.
 const CARRIAGE_RETURNS: [&str; 5] = ["\\r': ", "\\r’: ", "^M: ", "·': No such file", "·: not found"];
+/// How databases and frameworks report an outdated schema, in lower case.
+const OUTDATED_SCHEMA: [&str; 8] = [
+    "no such table",
+    "no such column",
+    "unknown column",
+    "undefinedtable",
+    "undefinedcolumn",
+    "\" does not exist",
+    "pending migration",
+    "unapplied migration",
+];
+
+/// Returns advice for a replica that fails its health check with these lines, in a service without `preDeploy`.
+pub fn migration(lines: &[String]) -> Option<&'static str> {
+    let is_sign = |line: &String| OUTDATED_SCHEMA.iter().any(|sign| line.to_lowercase().contains(sign));
+    lines
+        .iter()
+        .any(is_sign)
+        .then_some("If the check needs a migration, run that before the new replicas start, with `preDeploy`")
+}
 
 /// Returns advice for the printable log lines of a replica.
 pub fn of(lines: &[String], template: &ReplicaTemplate) -> Option<String> {
@@ -77,6 +97,16 @@ mod tests {
         ] {
             assert_eq!(hint(line, user, owner).contains("`owner: USER`"), helps, "{line}");
         }
+    }
+
+    #[test]
+    fn advises_a_migration_only_for_errors_of_a_schema() {
+        let advises = |line: &str| migration(&[line.to_owned()]).is_some();
+        assert!(
+            advises("ERROR: relation \"orders\" does not exist")
+                && advises("OperationalError: no such column: x")
+        );
+        assert!(!advises("GET /health 404") && !advises("Killed"));
     }
 
     #[test]

@@ -118,10 +118,18 @@ pub fn of_failed_run(found: &ServiceView) -> Option<(String, LogSource)> {
         true => crate::runs::of_job(&found.service).find(|run| run.end.is_some()),
         false => super::runs::of_rollout(found, found.service.rollout.to),
     };
-    let run = run.filter(|run| run.result() == Some(RunResult::Failed))?;
+    Some((format!("{}, which failed", run?.label()), source_of_failure(run?)?))
+}
+
+/// Returns the log source of the last run of a revision, if that has failed.
+pub fn of_failed_run_of(found: &ServiceView, revision: RevisionNumber) -> Option<LogSource> {
+    source_of_failure(found.service.runs.iter().rfind(|run| run.revision == revision)?)
+}
+
+fn source_of_failure(run: &model::Run) -> Option<LogSource> {
     let attempt = run.attempts.iter().rfind(|attempt| attempt.result() == Some(RunResult::Failed))?;
     let source = LogSource::Run { number: run.number, slot: attempt.slot.get() };
-    Some((format!("{}, which failed", run.label()), source))
+    (run.result() == Some(RunResult::Failed)).then_some(source)
 }
 
 /// The maximum number of replicas whose lines are printed. The others have usually failed for the same reason.

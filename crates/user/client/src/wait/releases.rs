@@ -1,4 +1,7 @@
-//! Judges the services of a release. The leader decides the result of an atomic one, and the client only reports it.
+//! Reports the leader's verdict about a release and its services.
+//!
+//! The client's own verdicts (`rollouts`) only add progress and advice to it. They decide for changes that are no release,
+//! and with older servers.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,34 +18,49 @@ const STARTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The release that a wait belongs to. The default is for a change that is no release.
 #[derive(Clone, Debug, Default)]
 pub struct Released {
-    /// The number of a stored atomic release.
-    pub atomic: Option<u64>,
+    /// The number of the stored release, if the leader's verdict counts.
+    pub number: Option<u64>,
     /// The services that only have to serve.
     pub unchanged: BTreeSet<ServiceKey>,
 }
 
 impl Released {
-    /// Returns the atomic release if it has failed or was replaced.
-    pub fn abandoned<'a>(&self, answer: &'a ClusterStatus) -> Option<&'a Release> {
-        use ReleaseState::{AwaitsPromotion, Running, Succeeded};
-        answer.release(self.atomic?).filter(|it| !matches!(it.state, Running | Succeeded | AwaitsPromotion))
+    fn stored<'a>(&self, answer: &'a ClusterStatus) -> Option<&'a Release> {
+        answer.release(self.number?)
     }
 
-    /// Corrects the verdict about the rollout of one service.
-    pub fn judge(&self, key: &ServiceKey, verdict: Verdict, answer: &ClusterStatus) -> Verdict {
-        if let Some(release) = self.abandoned(answer) {
-            let failure = release.service(key).and_then(|part| part.failure.as_ref());
-            return match (verdict, failure) {
+    /// Returns the release if it is atomic, and has failed or was replaced.
+    pub fn abandoned<'a>(&self, answer: &'a ClusterStatus) -> Option<&'a Release> {
+        use ReleaseState::{AwaitsPromotion, Running, Succeeded};
+        let goes_on =
+            |it: &Release| matches!(it.state, Running | Succeeded | AwaitsPromotion) && !it.has_to_return();
+        self.stored(answer).filter(|it| it.options.atomic.is_some() && !goes_on(it))
+    }
+
+    /// Corrects the client's own verdict about one service. A text is empty if the release's result says it all.
+    pub fn judge(&self, key: &ServiceKey, own: Verdict, answer: &ClusterStatus) -> Verdict {
+        let (stored, is_abandoned) = (self.stored(answer), self.abandoned(answer).is_some());
+        // The proxies say more about a route, as long as it exists.
+        let failure = stored.and_then(|release| release.service(key)?.failure.as_ref());
+        if let Some(failure) = failure.filter(|it| is_abandoned || it.kind != FailureKind::Route) {
+            return match own {
                 // Its own text has more advice.
-                (Verdict::Ended(own, text), Some(failure)) if own == failure.kind.into() => {
-                    Verdict::Ended(own, text)
+                Verdict::Ended(outcome, text) | Verdict::Open(_, Some(Doubt { outcome, text, .. }))
+                    if outcome == failure.kind.into() =>
+                {
+                    Verdict::Ended(outcome, text)
                 }
-                (_, Some(failure)) => Verdict::Ended(failure.kind.into(), failure.reason.clone()),
-                (done @ Verdict::Ended(Outcome::Done, _), None) => done,
-                (_, None) => Verdict::Ended(Outcome::Superseded, "is no longer awaited".to_owned()),
+                _ => Verdict::Ended(failure.kind.into(), failure.reason.clone()),
             };
         }
-        match (verdict, self.degraded(key, answer)) {
+        match (own, self.degraded(key, answer)) {
+            _ if is_abandoned => Verdict::Ended(Outcome::Superseded, String::new()),
+            (Verdict::Open(step, Some(doubt)), _)
+                if doubt.outcome != Outcome::Done
+                    && stored.is_some_and(|it| it.state == ReleaseState::Running) =>
+            {
+                Verdict::Open(step, Some(Doubt { patience: Duration::MAX, ..doubt }))
+            }
             (Verdict::Open(step, _), Some(found)) => {
                 let is_starting = |waiting: &WaitingOn| {
                     matches!(
@@ -63,7 +81,7 @@ impl Released {
 
     /// Returns a service that lacks replicas, and still serves as much as the release needs.
     fn degraded<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ServiceView> {
-        let found = answer.service(key).filter(|_| self.atomic.is_some() || self.unchanged.contains(key))?;
+        let found = answer.service(key).filter(|_| self.number.is_some() || self.unchanged.contains(key))?;
         let mut seen =
             found.replicas.iter().filter(|view| !view.is_node_down).flat_map(|view| &view.observed);
         let has_primary =
@@ -89,11 +107,15 @@ impl Released {
     }
 }
 
-/// Returns the verdict about an atomic release as a whole. It is `None` after the deletion of its namespace.
-pub fn evaluate(release: Option<&Release>) -> Verdict {
+/// Returns the verdict about a release as a whole. It is `None` after the deletion of its namespace. The causes of the
+/// failures of the services in `told` are left out.
+pub fn evaluate(release: Option<&Release>, told: &BTreeSet<ServiceKey>) -> Verdict {
     let Some(release) = release else { return Verdict::Ended(Outcome::Superseded, "was deleted".to_owned()) };
     let open = |headline: &str| Verdict::Open(Step { headline: headline.to_owned(), detail: None }, None);
     let (outcome, text) = match release.state {
+        ReleaseState::Running if release.has_to_return() => {
+            return open("has failed, and awaits the new images that have started on data");
+        }
         ReleaseState::Running => return open("running"),
         ReleaseState::Failing | ReleaseState::TakingBack => return open("taking back its changes"),
         ReleaseState::Succeeded => (Outcome::Done, "has succeeded"),
@@ -113,7 +135,11 @@ pub fn evaluate(release: Option<&Release>) -> Verdict {
             (kinds.max().map_or(Outcome::FailedAndPaused, Into::into), text)
         }
     };
-    let reason = release.reason();
+    let causes = release.failures().map(|(part, failure)| match told.contains(&part.key) {
+        true => format!("see {} above", part.key),
+        false => format!("{} {}", part.key, failure.reason),
+    });
+    let reason = Vec::from_iter(causes.chain(release.remark.clone())).join("; ");
     Verdict::Ended(outcome, if reason.is_empty() { text.to_owned() } else { format!("{text}: {reason}") })
 }
 

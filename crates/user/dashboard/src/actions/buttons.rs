@@ -1,8 +1,8 @@
 //! The links to actions. Each appears only if the role allows the action and the state admits it.
 
-use client::status::{NodeView, ServiceView};
+use client::status::{ClusterStatus, NodeView, ServiceView};
 use maud::{Markup, html};
-use model::{RevisionNumber, Run, VolumeKey};
+use model::{Name, Release, RevisionNumber, Run, VolumeKey};
 use trust::permissions::Permission;
 
 use super::verb::{NodeVerb, ServiceVerb, VolumeVerb, is_undo_target};
@@ -27,6 +27,14 @@ pub fn undo_to(session: &Session, found: &ServiceView, to: RevisionNumber) -> Ma
         url(session, found, ServiceVerb::Undo, Some(("to", to.0))).filter(|_| is_undo_target(found, to));
     let words = if to == found.service.revision { "Keep revision " } else { "Undo to " };
     html! { @if let Some(url) = url { a.button.small href=(url) { (words) (to) } } }
+}
+
+pub fn take_back(session: &Session, release: &Release, namespace: &Name, status: &ClusterStatus) -> Markup {
+    let is_offered = session.may(Permission::WriteServices, Some(namespace))
+        && !release.state.is_back()
+        && client::releases::service_to_undo(status, namespace, Some(release.number)).is_ok();
+    let query = [("namespace", namespace.to_string()), ("release", release.number.to_string())];
+    html! { @if is_offered { a.button #undo href=(urls::with_query(&path("undo"), query)) { "Undo" } } }
 }
 
 pub fn cancel(session: &Session, found: &ServiceView, run: &Run) -> Markup {

@@ -159,7 +159,7 @@ pub(super) fn cancel(run: &Run) -> Effect {
 
 fn changes(found: &ServiceView, to: &Revision) -> Option<maud::Markup> {
     let runs = found.revision(found.service.revision)?;
-    Some(difference(&changes_between(&found.service, runs, to)))
+    Some(difference(&changes_between(&found.service, Some(runs), to)))
 }
 
 /// Counts the replicas that stop and those that stay on the way to a revision.

@@ -26,6 +26,7 @@ pub(super) fn page(
     let number = RandomState::new().hash_one(()).to_string();
     let objects = [
         ("namespace", &input.namespace),
+        ("release", &input.release),
         ("name", &input.name),
         ("node", &input.node),
         ("run", &input.run),

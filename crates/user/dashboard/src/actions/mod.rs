@@ -10,6 +10,7 @@ mod verb;
 
 mod effects;
 mod node;
+mod release;
 mod service;
 mod volume;
 
@@ -23,7 +24,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-pub use buttons::{back_up, cancel, of_node, of_service, restore, undo_to};
+pub use buttons::{back_up, cancel, of_node, of_service, restore, take_back, undo_to};
 use client::Error;
 use maud::{Markup, html};
 use model::{Name, ServiceKey};
@@ -34,7 +35,7 @@ use trust::permissions::Permission;
 use self::{
     once::Turn,
     proposal::{Input, Proposal, fingerprint},
-    verb::Verb,
+    verb::{ServiceVerb, Verb},
 };
 use crate::{
     page::{Page, page},
@@ -138,11 +139,16 @@ async fn propose(visit: &Visit, input: &Input) -> Result<(Proposal, bool), Error
     let verb = serde_json::from_value(visit.segment("verb").into());
     let verb = verb.map_err(|_| not_found(Error::new(format!("there is no page {}", visit.path))))?;
     let (client, session) = (&mut visit.client(), &visit.session);
+    let name = |text: &Option<String>| {
+        Name::new(text.as_deref().unwrap_or_default()).map_err(|error| invalid(error.to_string()))
+    };
     match verb {
+        Verb::Service(ServiceVerb::Undo) if input.release.is_some() => {
+            let namespace = name(&input.namespace)?;
+            let is_allowed = session.may(Permission::WriteServices, Some(&namespace));
+            Ok((release::propose(client, &namespace, input).await?, is_allowed))
+        }
         Verb::Service(verb) => {
-            let name = |text: &Option<String>| {
-                Name::new(text.as_deref().unwrap_or_default()).map_err(|error| invalid(error.to_string()))
-            };
             let key = ServiceKey { namespace: name(&input.namespace)?, name: name(&input.name)? };
             let is_allowed = session.may(Permission::WriteServices, Some(&key.namespace));
             Ok((service::propose(client, verb, &key, input).await?, is_allowed))

@@ -22,6 +22,7 @@ pub(super) struct Input {
     pub(super) node: Option<String>,
     pub(super) replicas: Option<String>,
     pub(super) to: Option<String>,
+    pub(super) release: Option<String>,
     pub(super) full: Option<String>,
     pub(super) run: Option<String>,
     pub(super) backup: Option<String>,

@@ -199,7 +199,7 @@ async fn try_scaling(client: &mut Client, service: &Service, replicas: u32) -> V
 }
 
 /// Returns an error with its causes and its advice, on one line.
-fn explained(error: &Error) -> String {
+pub(super) fn explained(error: &Error) -> String {
     let causes = error.causes.iter().fold(error.message.clone(), |line, cause| format!("{line}: {cause}"));
     error.help.iter().fold(causes, |line, help| format!("{line}; {help}"))
 }

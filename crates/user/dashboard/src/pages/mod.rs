@@ -15,6 +15,7 @@ mod events;
 mod host_loss;
 mod images;
 mod nodes;
+mod release;
 mod releases;
 mod routes;
 mod volumes;
@@ -34,6 +35,7 @@ pub fn router() -> Router {
         .route("/services", page(workloads::services))
         .route("/jobs", page(workloads::jobs))
         .route("/releases", page(releases::show))
+        .route("/releases/{namespace}/{number}", page(release::show))
         .route("/routes", page(routes::show))
         .route("/volumes", page(volumes::show))
         .route("/volumes/{namespace}/{name}", page(backups::show))

@@ -8,7 +8,7 @@ use client::{
 use maud::{Markup, html};
 use proto::v1::HostCount;
 
-use super::{problems, workloads};
+use super::{problems, releases, workloads};
 use crate::{
     layout::Section,
     page::Page,
@@ -43,6 +43,12 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
             (hosts_tile(&overview, "Nodes", overview.nodes, "ready"))
             (hosts_tile(&overview, "Servers", overview.servers, "reachable"))
         }
+        @if !overview.releases.is_empty() {
+            section #releases .card {
+                h2 { "Latest releases" a href=(link("/releases")) { "All releases" } }
+                (releases::table(overview.releases.iter(), overview.now))
+            }
+        }
         section #recent .card {
             h2 { "Latest deploys" @if !services.is_empty() { a href=(link("/services")) { "All services" } } }
             @if services.is_empty() { (widgets::nothing(&visit, "services", workloads::FIRST_SERVICE)) }
@@ -70,6 +76,7 @@ fn scope(visit: &Visit, overview: &Overview) -> Markup {
 /// `unsaved` is the note about volumes without a backup.
 fn verdict(overview: &Overview, unsaved: Option<&str>) -> Markup {
     let number = overview.problems.len() as u64;
+    let returned = overview.taken_back().next();
     let (tone, icon, words) = match overview.problems.iter().map(|problem| problem.severity).max() {
         Some(worst) => {
             let verb = if number == 1 { "needs" } else { "need" };
@@ -78,6 +85,9 @@ fn verdict(overview: &Overview, unsaved: Option<&str>) -> Markup {
                 "M10 5v6M10 14.5v.1",
                 format!("{} {verb} attention", count(number, "problem")),
             )
+        }
+        None if overview.is_complete && returned.is_some() => {
+            (Tone::Warning, "M10 5v6M10 14.5v.1", "A release was taken back".to_owned())
         }
         None if overview.is_complete && unsaved.is_some() => {
             (Tone::Warning, "M10 5v6M10 14.5v.1", "Some data has no backup".to_owned())
@@ -90,6 +100,9 @@ fn verdict(overview: &Overview, unsaved: Option<&str>) -> Markup {
             svg.icon viewBox="0 0 20 20" aria-hidden="true" { path d=(icon) {} }
             div {
                 h2 aria-live="polite" { (words) }
+                @if let Some(release) = returned {
+                    p { a href=(urls::release(release)) { "Release " (release.number) } ": " (widgets::message(&release.reason())) }
+                }
                 @if let Some(note) = unsaved { p { (widgets::message(note)) } }
                 @if !overview.is_complete { p { "Not everything is known now, so there may be more problems." } }
                 @else if number == 0 { p { "No route, rollout, replica, job, node, disk or certificate needs attention." } }

@@ -7,7 +7,7 @@ use client::{
 use maud::{Markup, html};
 use model::{Name, Release, Timestamp};
 
-use crate::{layout::Section, page::Page, visit::Visit, widgets};
+use crate::{layout::Section, page::Page, urls, visit::Visit, widgets};
 
 pub async fn show(visit: Visit) -> Result<Page, Error> {
     let selection = visit.namespace()?.as_ref().map_or_else(StatusQuery::all, StatusQuery::namespace);
@@ -19,16 +19,19 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let selected = Vec::from_iter(answer.releases.iter().rev().filter(is_found));
     let (shown, pager) = widgets::pager(&visit, &selected);
     let namespaces = answer.releases.iter().flat_map(Release::named_namespaces).map(Name::as_str);
-    let rows = shown.iter().map(|release| row(release, answer.now));
     let body = html! {
         (widgets::heading("Releases", widgets::filter(&visit, namespaces)))
         div.card {
             @if shown.is_empty() {
                 (widgets::nothing(&visit, "releases", "Each `wharf up` or `wharf apply` with changes appears here."))
-            } @else { (widgets::table(["Release", "Result", "Commit", "Changes", "By", "Began"], rows)) (pager) }
+            } @else { (table(shown.iter().copied(), answer.now)) (pager) }
         }
     };
     Ok(Page::new(Section::Releases, "Releases", body))
+}
+
+pub(super) fn table<'a>(releases: impl Iterator<Item = &'a Release>, now: Timestamp) -> Markup {
+    widgets::table(["Release", "Result", "Commit", "Changes", "By", "Began"], releases.map(|it| row(it, now)))
 }
 
 fn commit(release: &Release) -> Option<&str> {
@@ -37,7 +40,7 @@ fn commit(release: &Release) -> Option<&str> {
 
 fn row(release: &Release, now: Timestamp) -> [Markup; 6] {
     [
-        html! { strong { (release.number) } },
+        html! { a href=(urls::release(release)) { strong { (release.number) } } },
         html! { (widgets::state(release.state.as_str())) (widgets::message(&release.reason())) },
         widgets::or_dash(commit(release).map(|id| html! { code { (id) } })),
         widgets::service_links(release.changes().map(|part| part.key.clone())),

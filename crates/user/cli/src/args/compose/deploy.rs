@@ -56,6 +56,8 @@ pub struct Up {
     #[arg(long)]
     pub refuse_older: bool,
     #[command(flatten)]
+    pub result: crate::args::ReleaseOutput,
+    #[command(flatten)]
     pub creation: Creation,
     /// Like --detach, but new containers stay stopped until `wharf compose start`
     #[arg(long, conflicts_with_all = ["wait", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]

@@ -51,7 +51,9 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
         refuses_older: args.refuse_older,
         ..Ownership::from(&args.manifests)
     };
+    let output = args.result.reserve(args.dry_run)?;
     let mut input = manifests::read_named(global, args.manifests)?;
+    input.output = output;
     input.consent = args.consent;
     input.defers_first_pushes = true;
     let client = &mut connect(global).await?;

@@ -1,4 +1,4 @@
-//! Lists releases, takes them back for `wharf rollout undo --release`, and watches that of an apply.
+//! The commands for whole releases: their history, their status, and the ways to take them back.
 
 use std::time::Duration;
 
@@ -7,29 +7,34 @@ use client::{
     deploy::Plan,
     levels::require_level,
     query::{self, StatusQuery},
-    status::{ClusterStatus, decoded},
+    releases::service_to_undo,
+    status::decoded,
+    text::{lines, one_line},
     views::{self, to_json},
-    wait::releases,
+    wait::{Verdict, releases},
 };
-use model::{
-    FeatureLevel, Name, ObjectKey, Release, ReleaseState, ServiceKey, ValueSetKey, listing::first_few,
-};
+use manifest::Manifests;
+use model::{FeatureLevel, Name, ObjectKey, Release, ReleaseChange, ReleaseState, ServiceKey, ValueSetKey};
 use proto::v1::{self, apply_result::Outcome};
 
 use super::failovers::Failovers;
 use crate::{
-    args::{ListOptions, Waiting},
+    args::{ListOptions, Output, Waiting},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, format::List, notices, progress::Progress, report, say, tables},
-    wait::{self, Driver, WaitTarget},
+    output::{clock::Clock, eprint, format::List, notices, print, report, say, tables},
+    wait::{self, WaitTarget},
 };
 
-/// The time by which the leader's deadline can follow that of the client, for example after an election.
-const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
-
-pub async fn history(client: &mut Client, namespace: &Name, options: &ListOptions) -> Result<Code, Failure> {
+pub async fn history(
+    client: &mut Client,
+    namespace: &Name,
+    all: bool,
+    options: &ListOptions,
+) -> Result<Code, Failure> {
     require_level(client, FeatureLevel::STORED_RELEASES, "a history of releases").await?;
-    let mut answer = query::status(client, StatusQuery::namespace(namespace).only_releases()).await?;
+    let changes_by_hand = all || options.prints_tables();
+    let query = StatusQuery { changes_by_hand, ..StatusQuery::namespace(namespace).only_releases() };
+    let mut answer = query::status(client, query).await?;
     eprint(&notices::text(&answer));
     options.sort(&mut answer.releases, views::release)?;
     let json = answer.releases.iter().map(|release| to_json(views::release(release))).collect();
@@ -41,91 +46,143 @@ pub async fn history(client: &mut Client, namespace: &Name, options: &ListOption
     Ok(Code::Done)
 }
 
-/// Returns a service that the newest release of a namespace has changed. `number` has to be that of this release.
-///
-/// Later releases need what an earlier one has created. In Helm and Kamal, the number names the release to return to.
+/// Returns the release with a number, or else the last one, of a service or else of the namespace. One that is
+/// under way counts as later than those that have ended.
+pub async fn find(
+    client: &mut Client,
+    namespace: &Name,
+    service: Option<ServiceKey>,
+    number: Option<u64>,
+) -> Result<Release, Failure> {
+    require_level(client, FeatureLevel::STORED_RELEASES, "a history of releases").await?;
+    let selection =
+        service.as_ref().map_or(StatusQuery::namespace(namespace), |key| StatusQuery::named([key]));
+    let all = query::status(client, selection.only_releases()).await?.releases;
+    let meant = all.into_iter().filter(|it| number.is_none_or(|number| it.number == number));
+    meant.max_by_key(|it| (!it.is_over(), it.number)).ok_or_else(|| {
+        let namespace = service.as_ref().map_or(namespace, |key| &key.namespace);
+        let owner = service.as_ref().map_or(format!("namespace {namespace}"), ServiceKey::to_string);
+        Failure::new(format!(
+            "{owner} has no release{}",
+            number.map(|it| format!(" {it}")).unwrap_or_default()
+        ))
+        .help(format!("name a service, or see `wharf rollout history -n {namespace}`"))
+    })
+}
+
+/// Returns the present state of a release with the results of its services.
+async fn view(client: &mut Client, known: &Release) -> Result<(Release, views::ReleaseStatus), Failure> {
+    let services = StatusQuery::named(known.services.iter().map(|part| &part.key));
+    let status = query::status(client, StatusQuery { releases_from: Some(known.number), ..services }).await?;
+    let release = status.release(known.number).unwrap_or(known);
+    Ok((release.clone(), views::release_status(release, &status)))
+}
+
+/// Prints the progress of a release. Its result is the exit code.
+pub async fn status(
+    client: &mut Client,
+    release: Release,
+    waiting: &Waiting,
+    output: &Output,
+) -> Result<Code, Failure> {
+    if waiting.wait && !release.is_over() {
+        let targets =
+            release.changes().map(|it| WaitTarget::runs(it.key.clone(), it.generation.0, it.revision.0));
+        let awaited = (targets.collect(), Default::default());
+        return Ok(wait::release::follow(client, Some(&release), awaited, waiting.timeout).await?.0);
+    }
+    let (release, view) = view(client, &release).await?;
+    let (code, state) = match releases::evaluate(Some(&release), &Default::default()) {
+        Verdict::Ended(outcome, text) => (outcome.into(), format!(" {text}")),
+        Verdict::Open(step, _) => (Code::Unfinished, format!(": {}", step.text())),
+    };
+    let commit = release.options.commit.iter().map(|it| format!("commit {} {}", it.id, it.subject));
+    let services =
+        view.services.iter().map(|it| format!("  {}: {}, revision {}", it.service, it.result, it.revision));
+    let heading = [format!("release {}{state}", release.number)].into_iter().chain(commit);
+    print(&output.render(&view, || lines(heading.map(|it| one_line(it.trim_end())).chain(services)))?)?;
+    Ok(code)
+}
+
+/// Prints the release of an apply for programs. An apply that changes no service has none.
+pub async fn print_result(
+    client: &mut Client,
+    done: &Plan,
+    code: Code,
+    output: &Output,
+) -> Result<(), Failure> {
+    let value = match &done.release {
+        Some(release) => to_json(view(client, release).await?.1),
+        None => {
+            let services = done.services.iter().map(|it| views::ServiceResult {
+                service: it.key.to_string(),
+                revision: it.result.revision,
+                result: if it.outcome == Outcome::Unchanged { "unchanged" } else { "applied" },
+                reason: String::new(),
+            });
+            let status = if code == Code::Done { "succeeded" } else { "failed" };
+            serde_json::json!({"release": null, "status": status, "changes": [], "services": Vec::from_iter(services)})
+        }
+    };
+    print(&output.render(&value, String::new)?)
+}
+
+/// Takes back a release that is under way.
+pub async fn abort(client: &mut Client, release: &Release, waiting: &Waiting) -> Result<Code, Failure> {
+    require_level(client, FeatureLevel::GOVERNING_RELEASES, "the abort of a release").await?;
+    let (number, mut parts) = (release.number, Vec::from_iter(release.changes()));
+    if !matches!(release.state, ReleaseState::Running | ReleaseState::AwaitsPromotion) || parts.is_empty() {
+        let message =
+            format!("release {number} is not under way (status {}); nothing was changed", release.status());
+        return Err(
+            Failure::new(message).help("`wharf rollout abort SERVICE` ends the rollout of one service, and `wharf rollout undo --release` takes back a release that has ended")
+        );
+    }
+    parts.dedup_by_key(|part| &part.key.namespace);
+    for part in parts {
+        begin(client, &part.key, v1::UndoRelease { number: Some(number), downgrade: false, abort: true })
+            .await?;
+    }
+    wait::release::await_return(client, release, waiting).await
+}
+
+/// Waits while a failed release deletes services that the manifests declare again. Their apply would be refused.
+pub async fn await_deletions(
+    client: &mut Client,
+    manifests: &Manifests,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let keys = Vec::from_iter(manifests.services().map(|service| &service.key));
+    // The apply explains a refusal better.
+    let Ok(status) = query::status(client, StatusQuery::named(keys.iter().copied()).only_releases()).await
+    else {
+        return Ok(());
+    };
+    let deletes = |it: &&Release| {
+        it.changes().any(|part| part.change == ReleaseChange::Created && keys.contains(&&part.key))
+    };
+    for release in status
+        .releases
+        .iter()
+        .filter(|it| matches!(it.state, ReleaseState::Failing | ReleaseState::TakingBack))
+        .filter(deletes)
+    {
+        if wait::release::await_return(client, release, &Waiting { wait: true, timeout }).await?
+            == Code::Interrupted
+        {
+            return Err(Failure::new("nothing was changed").code(Code::Interrupted));
+        }
+    }
+    Ok(())
+}
+
 pub async fn service_of(
     client: &mut Client,
     namespace: &Name,
     number: Option<u64>,
 ) -> Result<ServiceKey, Failure> {
-    let query = StatusQuery { releases_from: Some(0), ..StatusQuery::namespace(namespace) };
-    let status = query::status(client, query).await?;
-    let services = status.services.iter().map(|found| &found.service);
-    let lasting = services.filter(|it| client::amend::check_changeable(it).is_ok() && it.run_of().is_none());
-    let newest =
-        lasting.filter_map(|service| Some((service.last_release.as_ref()?.number, &service.key))).max();
-    let listing = format!("`wharf rollout history -n {namespace}` lists the releases");
-    let Some((last, service)) = newest else {
-        return Err(Failure::new(format!("namespace {namespace} has no release to take back")).help(listing));
-    };
-    let is_back = |it: &Release| matches!(it.state, ReleaseState::TakenBack | ReleaseState::Undone);
-    let (message, wanted) = match number {
-        Some(number) if number != last => {
-            (format!("only the last release, {last}, can be taken back"), status.release(number))
-        }
-        None if status.release(last).is_some_and(is_back) => {
-            let mut good = status.releases.iter().rev().filter(|it| it.state == ReleaseState::Succeeded);
-            (
-                format!("the last release, {last}, was taken back already"),
-                good.find(|it| !way_to(it, &status).is_empty()),
-            )
-        }
-        Some(_) | None => return check_deleted(&status, last, service).map(|()| service.clone()),
-    };
-    let way = wanted.map(|it| (it.number, way_to(it, &status))).filter(|(_, way)| !way.is_empty());
-    let advice =
-        way.map(|(number, way)| format!("to return to release {number}, deploy its commit, or run: {way}"));
-    Err(Failure::new(format!("{message}; nothing was changed")).help(advice.unwrap_or(listing)))
-}
-
-/// Refuses an undo that would leave a project without a service which the release has deleted or renamed.
-fn check_deleted(status: &ClusterStatus, number: u64, service: &ServiceKey) -> Result<(), Failure> {
-    let Some(release) = status.release(number) else { return Ok(()) };
-    let is_related = |it: &&Release| it.services.iter().any(|part| release.service(&part.key).is_some());
-    let mut earlier =
-        status.releases.iter().filter(|it| it.number < number && it.state == ReleaseState::Succeeded);
-    let before = earlier.rfind(is_related).into_iter().flat_map(|it| &it.services).map(|part| &part.key);
-    let deleted = Vec::from_iter(before.filter(|key| status.service(key).is_none()));
-    if deleted.is_empty() {
-        return Ok(());
-    }
-    let message = format!("an undo cannot bring back {}; nothing was changed", first_few(deleted, 5));
-    Err(Failure::new(message).help(format!(
-        "deploy the earlier commit, or take back the rest with `wharf rollout undo {service} --release={number}`"
-    )))
-}
-
-/// Returns the commands that give the services of a release its revisions again.
-fn way_to(release: &Release, status: &ClusterStatus) -> String {
-    let differing = release.services.iter().filter(|part| {
-        let present = status.service(&part.key).map(|found| &found.service);
-        present.is_some_and(|it| it.revision != part.revision && !it.spec.is_job())
-    });
-    Vec::from_iter(differing.map(|part| format!("wharf rollout undo {} --to {}", part.key, part.revision)))
-        .join("; ")
-}
-
-/// Waits until the leader has ended an atomic release. Returns its result, and the release if it has succeeded.
-pub async fn await_end(
-    client: &mut Client,
-    begun: &Release,
-    timeout: Duration,
-) -> Result<(Code, Option<Release>), Failure> {
-    let (number, services) = (begun.number, begun.services.iter().map(|part| &part.key));
-    let query = StatusQuery { releases_from: Some(number), ..StatusQuery::named(services).only_releases() };
-    let mut last = None;
-    let judge = async |_: &mut Client, answer: &ClusterStatus| {
-        last = answer.release(number).cloned();
-        Ok(vec![releases::evaluate(last.as_ref())])
-    };
-    let continues = "the cluster finishes the release; `wharf rollout history` shows its result";
-    let (names, overdue) = ([format!("release {number}")], format!("has not ended yet; {continues}"));
-    let watch = async |driver: &mut Driver| driver.watch(client, query, &names, &overdue, judge).await;
-    let mut driver = Driver::new(Progress::new(), timeout.saturating_add(DEADLINE_MARGIN));
-    driver.progress.omit_brief_steps();
-    let code = driver.until_ctrl_c(continues, watch).await.map_err(|failure| failure.help(continues))?;
-    Ok((code, last.filter(|release| release.state == ReleaseState::Succeeded)))
+    let status = query::status(client, StatusQuery::namespace(namespace).with_history()).await?;
+    Ok(service_to_undo(&status, namespace, number)?)
 }
 
 /// Older servers would ignore the release, and undo one service.
@@ -141,7 +198,10 @@ pub async fn undo(
 ) -> Result<Code, Failure> {
     require_support(client).await?;
     let failovers = Failovers::of(client, &service.namespace).await;
-    let (_, targets) = begin(client, service, release).await?;
+    let (objects, targets) = begin(client, service, release).await?;
+    if objects.is_empty() {
+        say("nothing is left to take back");
+    }
     failovers.warn_of_ended(client).await;
     wait::for_replicas(client, targets, waiting).await
 }

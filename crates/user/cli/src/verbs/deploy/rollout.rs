@@ -1,5 +1,7 @@
 //! `wharf rollout`: shows, undoes, restarts, pauses, resumes, promotes and aborts rollouts.
 
+use std::collections::BTreeSet;
+
 use client::{
     Client, Consistency,
     query::{self, StatusQuery},
@@ -9,7 +11,7 @@ use client::{
     views::{self, to_json},
     wait::{Outcome, leftovers, rollouts},
 };
-use model::{Revision, RolloutPhase, Service, ServiceKey};
+use model::{Revision, RevisionNumber, RolloutPhase, Service, ServiceKey, ValueRef, ValueSetKind};
 use proto::v1;
 
 use super::{failovers::Failovers, modify, release};
@@ -17,7 +19,7 @@ use crate::{
     args::{self, Global, ListOptions, Output, Rollout, target::Target},
     exit::{Code, Failure},
     lookup,
-    output::{clock::Clock, eprint, format::List, notices, plan::noun, print, report, say, tables},
+    output::{clock::Clock, eprint, format::List, notices, plan::noun, print, report, say, tables, warn_of},
     wait::{self, WaitTarget},
 };
 
@@ -28,15 +30,27 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
         {
             Err(Failure::new("--wait and --stale cannot be used together").help("omit one of them"))
         }
-        Rollout::Status { service, waiting, format, .. } => {
-            let service = lookup::key(client, global, &service.target()?).await;
-            status(client, service, &waiting, &format.output).await
+        Rollout::Status { waiting, format, .. } if waiting.wait && format.output.is_data() => {
+            Err(Failure::new("--wait prints its progress as text").help("omit --wait or --output"))
         }
-        Rollout::History { service, list, .. } => match optional_key(client, global, service.target()?).await
-        {
-            Some(service) => history(client, &service, &list).await,
-            None => release::history(client, &global.namespace, &list).await,
-        },
+        Rollout::Status { service, release, waiting, format, .. } => {
+            match (optional_key(client, global, service.target()?).await, release) {
+                (Some(service), None) => status(client, service, &waiting, &format.output).await,
+                (service, number) => {
+                    let found = release::find(client, &global.namespace, service, number.flatten()).await?;
+                    release::status(client, found, &waiting, &format.output).await
+                }
+            }
+        }
+        Rollout::History { service, revision, all, list, .. } => {
+            match (optional_key(client, global, service.target()?).await, revision) {
+                (Some(service), Some(number)) => {
+                    changes(client, &service, RevisionNumber(number), list.output()).await
+                }
+                (Some(service), None) => history(client, &service, &list).await,
+                (None, _) => release::history(client, &global.namespace, all, &list).await,
+            }
+        }
         Rollout::Undo { service, release: Some(number), downgrade, waiting, .. } => {
             let service = match optional_key(client, global, service.target()?).await {
                 Some(service) => service,
@@ -74,18 +88,32 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::if_requested(client, vec![target], &waiting).await
         }
-        Rollout::Abort { service, waiting } => {
-            let service = lookup::key(client, global, &service.target()?).await;
-            let request = v1::AbortRequest { service: Some(v1::ServiceKey::from(&service)) };
-            let answer = query::answer_for(client.abort(request).await, client, &service).await?;
-            say(format_args!(
-                "aborted the rollout; service {service} returns to revision {}",
-                answer.revision
-            ));
-            let target = WaitTarget::runs(service, answer.generation, answer.revision);
-            wait::for_replicas(client, vec![target], &waiting).await
+        Rollout::Abort { service, release, waiting } => {
+            match (optional_key(client, global, service.target()?).await, release) {
+                (Some(service), None) => abort(client, service, &waiting).await,
+                (service, number) => {
+                    let found = release::find(client, &global.namespace, service, number.flatten()).await?;
+                    release::abort(client, &found, &waiting).await
+                }
+            }
         }
     }
+}
+
+async fn abort(client: &mut Client, service: ServiceKey, waiting: &args::Waiting) -> Result<Code, Failure> {
+    let before = query::status(client, StatusQuery::named([&service]).only_releases()).await.ok();
+    let request = v1::AbortRequest { service: Some(v1::ServiceKey::from(&service)) };
+    let answer = query::answer_for(client.abort(request).await, client, &service).await?;
+    say(format_args!("aborted the rollout; service {service} returns to revision {}", answer.revision));
+    let changes_it = |it: &&model::Release| it.changes().any(|part| part.key == service);
+    let last = before.as_ref().and_then(|status| status.releases.last()).filter(changes_it);
+    // The leader takes back the rest of an atomic release.
+    if let Some(open) = last.filter(|it| it.options.atomic.is_some() && !it.is_over()) {
+        say(format_args!("this ends the atomic release {}", open.number));
+        return wait::release::await_return(client, open, waiting).await;
+    }
+    let target = WaitTarget::runs(service, answer.generation, answer.revision);
+    wait::for_replicas(client, vec![target], waiting).await
 }
 
 async fn optional_key(client: &mut Client, global: &Global, target: Option<Target>) -> Option<ServiceKey> {
@@ -107,11 +135,30 @@ async fn undo(
     let noun = before.as_ref().map_or("service", |it| noun(&it.service.spec));
     say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
     failovers.warn_of_ended(client).await;
+    warn_of(&Vec::from_iter(before.iter().flat_map(|it| older_secrets(it, RevisionNumber(answer.revision)))));
     if let Some(before) = before.filter(|_| to.is_none()) {
         report(&notices::undo_after_rollback(&before, answer.revision));
     }
     let target = WaitTarget::runs(service, answer.generation, answer.revision);
     wait::for_replicas(client, vec![target], waiting).await
+}
+
+/// Returns a warning for each secret of which a revision has other values than the running one.
+fn older_secrets(found: &ServiceView, to: RevisionNumber) -> BTreeSet<String> {
+    let uses = |number| found.revision(number).into_iter().flat_map(|it| it.template.value_refs());
+    let differs = |old: &&ValueRef| {
+        let mut present =
+            uses(found.service.revision).filter(|it| (it.kind, &it.name) == (old.kind, &old.name));
+        old.kind == ValueSetKind::Secret && present.any(|it| it.content != old.content)
+    };
+    let warning = |old: &ValueRef| {
+        format!(
+            "revision {to} has other values of the secret {}; if those are revoked, set the secret again. `wharf rollout \
+             undo --release` keeps later secrets",
+            old.name
+        )
+    };
+    uses(to).filter(differs).map(warning).collect()
 }
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {
@@ -174,9 +221,6 @@ async fn status(
     let found = query::require_service(client, &answer, &key).await?;
     eprint(&notices::text(&answer));
     if waiting.wait {
-        if output.is_data() {
-            return Err(Failure::new("--wait prints its progress as text").help("omit --wait or --output"));
-        }
         return wait::interruptible(client, vec![last_rollout(found)], waiting.timeout).await;
     }
     let (code, text) = match rollouts::rollout_result(found) {
@@ -211,5 +255,37 @@ async fn history(client: &mut Client, key: &ServiceKey, options: &ListOptions) -
         json: notices::wrap(&answer, options.output(), json),
         table: tables::revisions(&revisions, &Clock::at(answer.now), options.output().width()),
     })?;
+    Ok(Code::Done)
+}
+
+/// Prints the differences of a revision from the one before it.
+async fn changes(
+    client: &mut Client,
+    key: &ServiceKey,
+    number: RevisionNumber,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let found = query::service(client, key).await?;
+    let help = format!("`wharf rollout history {key}` lists those that are kept");
+    let new = found
+        .revision(number)
+        .ok_or_else(|| Failure::new(format!("{key} has no revision {number}")).help(help))?;
+    let old = found.revisions.iter().rfind(|it| it.number < number);
+    let changes = client::failed::changes_between(&found.service, old, new);
+    let heading = match old {
+        Some(old) if changes.is_empty() => {
+            format!("has the settings of revision {}, as after a restart", old.number)
+        }
+        Some(old) => format!("differs from revision {} in:", old.number),
+        None => "is the first one that is kept:".to_owned(),
+    };
+    let text = format!(
+        "revision {number} of {key} {heading}\n{}",
+        manifest::render_diff(&changes, &manifest::Style::COLOURS)
+    );
+    let mut view = to_json(views::revision(&found, new));
+    view["comparedWith"] = to_json(old.map(|old| old.number.0));
+    view["changes"] = to_json(Vec::from_iter(changes.into_iter().map(views::change)));
+    print(&output.render(&view, || text)?)?;
     Ok(Code::Done)
 }

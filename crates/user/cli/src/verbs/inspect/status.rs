@@ -39,6 +39,13 @@ pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output)
         false => table(problems, &clock, output.width()),
     };
     print(&output.render(&views, text)?)?;
+    for release in found.taken_back() {
+        let (number, age) = (release.number, clock.age(release.since));
+        eprint(&format!(
+            "note: release {number} was taken back {age} ago: {}\n",
+            client::text::one_line(&release.reason())
+        ));
+    }
     if found.stale.is_none()
         && let Some(note) = client::backups::missing_note(client, namespace).await
     {

@@ -76,11 +76,12 @@ fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
         Verb::Ps(_) | Verb::Logs(_) | Verb::Scale(_) | Verb::Restart(_) => {
             (vec![Kind::Services], Unnamed::Project)
         }
-        Verb::Rollout(args::Rollout::History { service, .. } | args::Rollout::Undo { service, .. })
-            if matches!(service.target(), Ok(None)) =>
-        {
-            (vec![Kind::Services], Unnamed::Project)
-        }
+        Verb::Rollout(
+            args::Rollout::History { service, .. }
+            | args::Rollout::Undo { service, .. }
+            | args::Rollout::Status { service, .. }
+            | args::Rollout::Abort { service, .. },
+        ) if matches!(service.target(), Ok(None)) => (vec![Kind::Services], Unnamed::Project),
         Verb::Get(get) => match get.kind.kind {
             Kind::Nodes | Kind::Namespaces => return None,
             Kind::All => (all(), Unnamed::List),

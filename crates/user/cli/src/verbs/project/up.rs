@@ -43,6 +43,8 @@ pub(super) async fn run(
     dialect: Dialect,
     mode: Mode,
 ) -> Result<ExitCode, Failure> {
+    let output = args.result.reserve(mode == Mode::DryRun)?;
+    args.detach |= output.is_data();
     let mut input = read(global, &mut args)?;
     let client = &mut connect(&global.in_namespace(input.namespace.clone())).await?;
     if args.move_data {
@@ -54,6 +56,7 @@ pub(super) async fn run(
         let prune = args.creation.remove_orphans && args.services.named.is_empty();
         first_up::offer_imports(client, &input, &Ownership { prune, ..Ownership::default() }).await?;
     }
+    input.output = output;
     let global = global.in_namespace(input.namespace.clone());
     if args.detach || args.wait || args.no_start || mode == Mode::DryRun {
         return deploy(client, input, &args, dialect, mode).await.map(Into::into);

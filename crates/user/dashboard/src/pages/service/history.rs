@@ -56,7 +56,7 @@ fn comparison(visit: &Visit, found: &ServiceView, from: RevisionNumber, to: Revi
         }
         @match (found.revision(from), found.revision(to)) {
             (Some(_), Some(_)) if from == to => { p.muted { "Choose two different revisions." } }
-            (Some(old), Some(new)) => { (difference(&changes_between(&found.service, old, new))) }
+            (Some(old), Some(new)) => { (difference(&changes_between(&found.service, Some(old), new))) }
             (old, _) => { p.muted { "Revision " (if old.is_none() { from } else { to }) " is not kept." } }
         }
     }

@@ -5,21 +5,20 @@ use std::{collections::BTreeSet, time::Instant};
 use client::{
     Client,
     deploy::{Deployment, Plan},
-    wait::releases::Released,
 };
-use model::{ObjectKey, ReleaseOptions, ServiceKey};
+use model::{ObjectKey, ReleaseOptions, ReleaseState, ServiceKey};
 use proto::v1::Reason;
 
 use super::{Ownership, commits::Head, print_warnings};
 use crate::{
-    args::Waiting,
+    args::{Output, Waiting},
     exit::{Code, Failure},
     output::{
         plan::{self, Detail},
         report, say,
     },
     verbs::deploy::{previews, release},
-    wait::{self, Scope, WaitTarget},
+    wait::{self, WaitTarget},
 };
 
 /// How often the commit is compared, if another release comes first each time.
@@ -62,15 +61,31 @@ pub(super) async fn execute(
     client: &mut Client,
     mut deployment: Deployment,
     (ownership, head): (&Ownership, Option<&Head>),
-    waiting: &Waiting,
+    (waiting, output): (&Waiting, &Output),
     only_started: &BTreeSet<ServiceKey>,
 ) -> Result<Code, Failure> {
     let atomic = ownership.is_atomic.then(|| deployment.atomic(waiting.timeout.into()));
     deployment.release = Some(ReleaseOptions { commit: head.map(|head| head.commit.clone()), atomic });
     let done = show_and_apply(client, &mut deployment, head).await?;
+    let waiting = &Waiting { wait: waiting.wait || deployment.replaces_routed_service(), ..*waiting };
+    let code = finish(client, (&deployment, &done), ownership, waiting, only_started).await?;
+    if output.is_data() {
+        let printed = release::print_result(client, &done, code, output).await;
+        printed.map_err(|failure| if code == Code::Done { failure } else { failure.code(code) })?;
+    }
+    Ok(code)
+}
+
+async fn finish(
+    client: &mut Client,
+    (deployment, done): (&Deployment, &Plan),
+    ownership: &Ownership,
+    waiting: &Waiting,
+    only_started: &BTreeSet<ServiceKey>,
+) -> Result<Code, Failure> {
     let began = Instant::now();
     let result = match waiting.wait {
-        true => watch(client, &done, ownership, waiting, only_started).await,
+        true => watch(client, done, ownership, waiting, only_started).await,
         false => Ok((Code::Done, None)),
     };
     if deployment.deletions().next().is_none() {
@@ -86,7 +101,8 @@ pub(super) async fn execute(
         Ok((Code::Done, Some(by_leader))) => by_leader,
         other => {
             report(match &other {
-                Ok((Code::AwaitsPromotion, _)) => {
+                Ok((Code::AwaitsPromotion, Some(_))) => "the cluster prunes after the promotion\n",
+                Ok((Code::AwaitsPromotion, None)) => {
                     "nothing was pruned; repeat the command after the promotion\n"
                 }
                 // The leader may still prune, or has done so.
@@ -122,25 +138,13 @@ async fn watch(
     });
     let atomic = done.release.as_ref().filter(|release| release.options.atomic.is_some());
     let all = BTreeSet::from_iter(done.services.iter().map(|service| service.key.clone()));
-    let released =
-        Released { atomic: atomic.map(|release| release.number), unchanged: &all - &done.changed_services() };
     if let Some(release) = atomic {
         say(format_args!("watching release {}, which the cluster finishes or takes back", release.number));
     }
-    let code =
-        wait::with_advice(client, targets.collect(), waiting.timeout, Scope::Release(released)).await?;
+    let awaited = (targets.collect(), &all - &done.changed_services());
+    let (code, last) = wait::release::follow(client, done.release.as_ref(), awaited, waiting.timeout).await?;
     match atomic {
-        Some(begun) if code != Code::Interrupted => {
-            match release::await_end(client, begun, waiting.timeout).await? {
-                (_, Some(success)) => {
-                    let pruning = success.options.atomic.as_ref().filter(|it| it.pruned().next().is_some());
-                    // Only the client asks the proxies.
-                    let code = if code == Code::RouteFailed { code } else { Code::Done };
-                    Ok((code, pruning.map(|it| it.pruned().filter(|_| success.remark.is_none()).collect())))
-                }
-                (code, None) => Ok((code, None)),
-            }
-        }
+        Some(_) => Ok((code, last.and_then(pruned_by_leader))),
         None if release::has_failed(code) && ownership.is_atomic => {
             Ok((release::take_back(client, done, code, waiting).await?, None))
         }
@@ -148,6 +152,15 @@ async fn watch(
             release::advise(done);
             Ok((code, None))
         }
-        Some(_) | None => Ok((code, None)),
+        None => Ok((code, None)),
+    }
+}
+
+/// Returns the objects that the leader has pruned. `None` if it neither has done that nor will.
+fn pruned_by_leader(release: model::Release) -> Option<Vec<ObjectKey>> {
+    let atomic = release.options.atomic.as_ref().filter(|it| it.pruned().next().is_some())?;
+    match release.state {
+        ReleaseState::Succeeded => Some(atomic.pruned().filter(|_| release.remark.is_none()).collect()),
+        _ => (!release.is_over()).then(Vec::new),
     }
 }

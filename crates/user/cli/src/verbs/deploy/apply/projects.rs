@@ -33,6 +33,7 @@ use crate::{
         build::{self, BuildPlan, Built},
         first_push::{self, FirstPush},
     },
+    verbs::deploy::release,
     wait::WaitTarget,
 };
 
@@ -43,12 +44,14 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
+    release::await_deletions(client, &input.manifests, waiting.timeout).await?;
     let Prepared { ownership, mut warnings, head, first_pushes } =
         prepare(client, &mut input, ownership).await?;
     let with_hooks = input.manifests.services().filter(|service| service.spec.template.has_hooks()).count();
     let only_started = std::mem::take(&mut input.only_started);
     let on_write = local_data::on_write_volumes(&input);
     let started_later = std::mem::take(&mut input.started_later);
+    let output = input.output.clone();
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.started_later = started_later;
     let resolved = deployment.plan.declared_services().filter_map(|service| service.resolved.as_ref());
@@ -60,8 +63,15 @@ pub async fn deploy(
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
-    let result =
-        execution::execute(client, deployment, (&ownership, head.as_ref()), waiting, &only_started).await;
+    deployment.warnings.extend(atomic_warnings(&deployment, &ownership));
+    let result = execution::execute(
+        client,
+        deployment,
+        (&ownership, head.as_ref()),
+        (waiting, &output),
+        &only_started,
+    )
+    .await;
     warn_of(&warnings);
     if result.is_ok() {
         warn_of(&local_data::split_writes(client, &on_write).await);
@@ -178,8 +188,13 @@ pub async fn preview(
     settle_owners(client, &mut input, &ownership, &deployed).await.map_err(explain)?;
     let unpushed = unpushed(&input);
     let mut deployment = plan(client, input, &ownership, &unpushed).await.map_err(explain)?;
-    deployment.warnings = [warnings, builds.warnings].concat();
+    deployment.warnings = [warnings, builds.warnings, atomic_warnings(&deployment, &ownership)].concat();
     Ok(deployment)
+}
+
+fn atomic_warnings(deployment: &Deployment, ownership: &Ownership) -> Vec<String> {
+    let services = deployment.plan.services.iter().filter(|_| ownership.is_atomic);
+    services.filter_map(|service| service.atomic_warning()).collect()
 }
 
 /// Names the files of a project, because Compose finds some by itself.
@@ -208,7 +223,7 @@ async fn adapt(
 ) -> Result<(Prepared, Deployed), Failure> {
     input.check_obstacles()?;
     if ownership.is_atomic {
-        crate::verbs::deploy::release::require_support(client).await?;
+        release::require_support(client).await?;
     }
     let deployed = Deployed::read(client, &input.projects).await?.without(&input.moved_volumes);
     let (mut ownership, mut warnings) =

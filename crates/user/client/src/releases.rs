@@ -1,0 +1,116 @@
+//! The history of releases as users see it: the result of each service, and the release that an undo takes back.
+
+use model::{
+    ChangeInHistory, Name, Release, ReleaseChange, ReleaseState, ReleasedService, RolloutPhase, ServiceKey,
+    listing::first_few,
+};
+
+use crate::{Error, amend, status::ClusterStatus, wait::rollouts::only_keeps_old_replicas};
+
+/// Returns what has become of one service of a release, as a word for tables and JSON. `status` has the services.
+pub fn result(release: &Release, part: &ReleasedService, status: &ClusterStatus) -> &'static str {
+    let service = status.service(&part.key).map(|found| &found.service);
+    let own = service.filter(|it| it.rollout.to == part.revision);
+    match (release.state, own) {
+        _ if part.failure.is_some() => "failed",
+        _ if !part.is_changed() => "unchanged",
+        (state, _) if state.is_back() => state.as_str(),
+        (ReleaseState::Succeeded, _) => "deployed",
+        (_, None) => "superseded",
+        (_, Some(service)) => match service.rollout.phase {
+            RolloutPhase::Completed { .. } => "deployed",
+            RolloutPhase::Progressing if only_keeps_old_replicas(service) => "deployed",
+            RolloutPhase::Progressing if service.awaits_promotion() => "staged",
+            RolloutPhase::Progressing => "running",
+            RolloutPhase::Paused { .. } => "paused",
+            RolloutPhase::RollingBack { .. } | RolloutPhase::RolledBack { .. } => "failed",
+        },
+    }
+}
+
+/// Returns a service through which the last change of a namespace can be taken back. `number` has to be that of this
+/// change, or of a later one that is not in effect. `status` has the services of the namespace and their history.
+///
+/// Later releases need what an earlier one has created. In Helm and Kamal, the number names the release to return to.
+pub fn service_to_undo(
+    status: &ClusterStatus,
+    namespace: &Name,
+    number: Option<u64>,
+) -> Result<ServiceKey, Error> {
+    let history = Vec::from_iter(&status.releases);
+    let services = status.services.iter().map(|found| &found.service);
+    let lasting = services.filter(|it| amend::check_changeable(it).is_ok() && it.run_of().is_none());
+    let mut changes = Vec::from_iter(
+        lasting.flat_map(|it| it.way_back(&history).into_iter().map(move |change| (change, &it.key))),
+    );
+    changes.sort_by_key(|(change, _)| change.number());
+    let newest =
+        |is_meant: &dyn Fn(&ChangeInHistory<'_>) -> bool| changes.iter().rfind(|(it, _)| is_meant(it));
+    let listing = format!("`wharf rollout history -n {namespace}` lists the releases");
+    let Some(last) = newest(&|it| it.is_default()) else {
+        return Err(Error::new(format!("namespace {namespace} has no release to take back")).help(listing));
+    };
+    let in_effect = newest(&|it| it.is_in_effect()).map_or(0, |(it, _)| it.number());
+    let found =
+        number.map_or(Some(last), |number| newest(&|it| it.has_number(number) && it.number() >= in_effect));
+    let (message, wanted) = match found {
+        None => (
+            format!("only the last release, {}, can be taken back", last.0.number()),
+            number.and_then(|number| status.release(number)),
+        ),
+        Some((change, _)) if number.is_none() && change.is_back() => (
+            format!("the last release, {}, was taken back already", change.number()),
+            status.releases.iter().rfind(|it| has_succeeded(it) && !way_to(it, status).is_empty()),
+        ),
+        Some((change, service)) => {
+            return check_deleted(status, change.number(), service).map(|()| (*service).clone());
+        }
+    };
+    let way = wanted.map(|it| (it.number, way_to(it, status))).filter(|(_, way)| !way.is_empty());
+    let advice =
+        way.map(|(number, way)| format!("to return to release {number}, deploy its commit, or run: {way}"));
+    Err(Error::new(format!("{message}; nothing was changed")).help(advice.unwrap_or(listing)))
+}
+
+fn has_succeeded(release: &Release) -> bool {
+    release.state == ReleaseState::Succeeded && release.by_hand.is_none()
+}
+
+/// Refuses an undo that would leave a project without a service which the release has deleted or renamed.
+fn check_deleted(status: &ClusterStatus, number: u64, service: &ServiceKey) -> Result<(), Error> {
+    let Some(release) = status.release(number).filter(|it| it.by_hand.is_none()) else { return Ok(()) };
+    let is_related = |it: &&Release| {
+        let is_shared = |part: &ReleasedService| {
+            release.service(&part.key).is_some()
+                || release.options.atomic.iter().any(|it| it.pruned_services.contains(&part.key))
+        };
+        it.services.iter().any(is_shared)
+    };
+    let mut earlier = status.releases.iter().filter(|it| it.number < number && has_succeeded(it));
+    let before = earlier.rfind(is_related).into_iter().flat_map(|it| &it.services).map(|part| &part.key);
+    let is_gone = |key: &&ServiceKey| {
+        key.namespace == service.namespace
+            && status.service(key).is_none_or(|it| it.service.deleting_since.is_some())
+    };
+    let deleted = Vec::from_iter(before.filter(is_gone));
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    let message = format!("an undo cannot bring back {}; nothing was changed", first_few(deleted, 5));
+    // The undo would delete the service that has replaced it.
+    let rest = match release.changes().any(|part| part.change == ReleaseChange::Created) {
+        true => String::new(),
+        false => format!(", or take back the rest with `wharf rollout undo {service} --release={number}`"),
+    };
+    Err(Error::new(message).help(format!("deploy the earlier commit{rest}")))
+}
+
+/// Returns the commands that give the services of a release its revisions again.
+fn way_to(release: &Release, status: &ClusterStatus) -> String {
+    let differing = release.services.iter().filter(|part| {
+        let present = status.service(&part.key).map(|found| &found.service);
+        present.is_some_and(|it| it.revision != part.revision && !it.spec.is_job())
+    });
+    Vec::from_iter(differing.map(|part| format!("wharf rollout undo {} --to {}", part.key, part.revision)))
+        .join("; ")
+}
