@@ -139,10 +139,20 @@ pub enum Bug {
     ListStandbys,
     /// Agents do not report since when their replicas are primaries.
     ForgetPromotion,
+    /// Readiness probes do not reach the server, so visitors get programs that are still starting.
+    DropReadiness,
+    /// A release reaches the server without `atomic`, so its failure stops no other rollout.
+    IgnoreFailure,
+    /// A plain undo goes to the newest other revision, whatever has become of it.
+    UndoToNewest,
+    /// A new value of a secret reaches the server as a release.
+    ReleaseByHand,
+    /// `nodeLoss.replaceAfter` is an hour when it reaches the server.
+    AwaitLostNodes,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 68] = [
+    pub const ALL: [Bug; 73] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -211,5 +221,10 @@ impl Bug {
         Bug::HideRole,
         Bug::ListStandbys,
         Bug::ForgetPromotion,
+        Bug::DropReadiness,
+        Bug::IgnoreFailure,
+        Bug::UndoToNewest,
+        Bug::ReleaseByHand,
+        Bug::AwaitLostNodes,
     ];
 }

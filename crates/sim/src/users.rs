@@ -120,6 +120,12 @@ impl World {
         if let Request::Maintenance { text, .. } = &mut request {
             text.take_if(|_| self.cx.has(Bug::IgnoreMaintenance));
         }
+        if let Request::Apply { declarations, dry_run: false } = &request
+            && self.cx.has(Bug::ReleaseByHand)
+        {
+            let (declarations, options) = (declarations.clone(), ReleaseOptions::default());
+            request = Request::Release { declarations, options, newest_known: None };
+        }
         let requester = (self.is_of_ci(planned) && !self.cx.has(Bug::ForgetCaller)).then(|| {
             let author = Author { name: "ci".to_owned(), job: None, is_ci: true, commit: None };
             Arc::new(Requester { author, binding: ci_binding() })
@@ -155,7 +161,8 @@ impl World {
                     Atomic { timeout: Millis::from_secs(90), pruned_services: pruned, ..Atomic::default() };
                 let options = ReleaseOptions {
                     commit: Some(Commit { id: commit, at: BEGINNING, subject: String::new() }),
-                    atomic: (!self.cx.has(Bug::ForgetAtomic)).then_some(atomic),
+                    atomic: (!self.cx.has(Bug::ForgetAtomic) && !self.cx.has(Bug::IgnoreFailure))
+                        .then_some(atomic),
                 };
                 Request::Release { declarations, options, newest_known: None }
             }
@@ -173,7 +180,14 @@ impl World {
             }
             UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
             UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
-            UserRequest::Undo(service) => Request::Undo { service, to: None },
+            UserRequest::Undo(service) => {
+                let views = self.servers.iter().filter_map(|server| server.published.as_ref());
+                let newest = views.filter(|_| self.cx.has(Bug::UndoToNewest)).find_map(|view| {
+                    let present = view.state.service(&service)?.revision;
+                    view.state.revisions(&service).map(|it| it.number).filter(|it| *it != present).max()
+                });
+                Request::Undo { service, to: newest }
+            }
             UserRequest::UndoRelease(service) => Request::UndoRelease {
                 service,
                 options: UndoOptions { downgrades: true, ..UndoOptions::default() },
@@ -233,6 +247,10 @@ impl World {
                 draft.spec.template.pre_deploy.clear();
             }
             draft.spec.node_loss.recover_after.take_if(|_| self.cx.has(Bug::ForgetRecovery));
+            draft.spec.template.main.health.readiness.take_if(|_| self.cx.has(Bug::DropReadiness));
+            if self.cx.has(Bug::AwaitLostNodes) {
+                draft.spec.node_loss.replace_after = Millis::from_secs(3_600);
+            }
             if self.cx.has(Bug::RestartScripts) {
                 draft.spec.template.restart.when = RestartWhen::Always;
             }

@@ -218,12 +218,17 @@ fn new_transfer(before: &State, state: &State, volume: &VolumeKey) -> Option<Tra
 }
 
 fn is_taken_back(state: &State, service: &Service) -> bool {
-    let Some(release) = &service.last_release else { return false };
+    let history = Vec::from_iter(state.history().map(|entry| &**entry));
+    let way = service.way_back(&history);
+    let Some(release) = way.iter().find(|it| it.is_default()).map(|it| it.record) else { return false };
     let Some(earlier) = release.from.and_then(|from| state.revision(&service.key, from)) else {
         return false;
     };
     let has_settings = release.replaced.as_ref().is_none_or(|old| old.annotations == service.annotations);
-    service.revision == earlier.number && has_settings
+    // Later values of secrets stay, in a revision of their own.
+    let bare =
+        |number| state.revision(&service.key, number).map(|it| model::rollout::without_secrets(&it.template));
+    bare(service.revision) == bare(earlier.number) && has_settings
         || service.was_script(earlier)
         || !service.spent_slots().is_empty()
 }

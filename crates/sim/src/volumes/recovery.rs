@@ -138,18 +138,18 @@ impl World {
                 .filter(|node| !node.scheduling.is_open());
             let index =
                 closed.and_then(|closed| self.nodes.iter().position(|node| node.info.id == closed.info.id));
-            let blocking = holder.and_then(|(copy, _)| blocking_service(view, &volume, copy.node));
+            let blocking = holder.and_then(|(copy, _)| blocking_services(view, &volume, copy.node));
             match (index, blocking) {
                 (Some(index), _) => self.user_asks_now(UserRequest::Uncordon(index)),
-                (None, Some((service, replicas))) => {
-                    let afterwards = &mut self.volumes.advised_steps;
-                    afterwards.push(UserRequest::Scale(service.clone(), replicas));
-                    afterwards.push(UserRequest::Plain(Request::Volume(VolumeRequest::Move {
-                        volume: volume.clone(),
-                        to: None,
-                    })));
-                    afterwards.push(UserRequest::Adopt(volume));
-                    self.user_asks_now(UserRequest::Scale(service, 0));
+                (None, Some(services)) => {
+                    let moved = Request::Volume(VolumeRequest::Move { volume: volume.clone(), to: None });
+                    // The last step is the next one.
+                    let steps = &mut self.volumes.advised_steps;
+                    steps.extend(
+                        services.iter().map(|(key, replicas)| UserRequest::Scale(key.clone(), *replicas)),
+                    );
+                    steps.extend([UserRequest::Plain(moved), UserRequest::Adopt(volume)]);
+                    steps.extend(services.into_iter().map(|(key, _)| UserRequest::Scale(key, 0)));
                 }
                 (None, None) => self.user_asks_now(UserRequest::Adopt(volume)),
             }
@@ -160,9 +160,9 @@ impl World {
     }
 }
 
-/// Returns a running service, with its number of replicas, that an adoption would stop without room for its return. The
-/// refusal advises to scale it to 0, to adopt the copy, and to move it.
-fn blocking_service(view: &View, volume: &VolumeKey, node: NodeId) -> Option<(ServiceKey, u32)> {
+/// Returns the running services, with their numbers of replicas, that an adoption would stop without room for their return.
+/// The refusal advises to scale them to 0, to adopt the copy, and to move it.
+fn blocking_services(view: &View, volume: &VolumeKey, node: NodeId) -> Option<Vec<(ServiceKey, u32)>> {
     let group = view.state.volume_group([volume]);
     VolumeError::check_fit(&view.state, &view.observed, &group, node).err()?;
     let runs = |service: &&Service| {
@@ -171,6 +171,6 @@ fn blocking_service(view: &View, volume: &VolumeKey, node: NodeId) -> Option<(Se
             && service.spec.replicas > 0
             && replicas.any(|replica| replica.desired == Desired::Running && replica.node.is_some())
     };
-    let service = group.users.iter().map(|user| user.service).find(runs)?;
-    Some((service.key.clone(), service.spec.replicas))
+    let running = group.users.iter().map(|user| user.service).filter(runs);
+    Some(Vec::from_iter(running.map(|it| (it.key.clone(), it.spec.replicas)))).filter(|all| !all.is_empty())
 }

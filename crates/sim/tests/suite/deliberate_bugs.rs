@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use sim::{Bug, Detail, has_further_workloads, has_host_losses, has_shared_volumes, has_stages, run, shrink};
+use sim::{
+    Bug, Detail, has_further_workloads, has_host_losses, has_shared_volumes, has_stages, is_of_team, run,
+    shrink,
+};
 
 /// The number of seeds within which each bug must be detected.
 const SEEDS: u64 = 1_000;
@@ -40,9 +43,18 @@ const OF_DATABASES: [(Bug, &str); 5] = [
     (Bug::ForgetPromotion, "clients leave a deposed primary"),
 ];
 
+/// The bugs that break the promises to a team that deploys, with the rules that have to detect them.
+const OF_TEAMS: [(Bug, &str); 5] = [
+    (Bug::DropReadiness, "a deploy interrupts no path"),
+    (Bug::IgnoreFailure, "a failed release replaces no further replica"),
+    (Bug::UndoToNewest, "an undo returns to what has worked"),
+    (Bug::ReleaseByHand, "the undo of a release changes only that release"),
+    (Bug::AwaitLostNodes, "a lost host's replicas are replaced"),
+];
+
 /// Seeds that reveal the bugs which few seeds reveal. They are tried first, which saves minutes. If a change of the
 /// simulation makes one useless, the search continues, and the test prints the new one.
-const REVEALING_SEEDS: [(Bug, u64); 24] = [
+const REVEALING_SEEDS: [(Bug, u64); 25] = [
     (Bug::LoseLastSave, 132),
     (Bug::ForgetBreaks, 224),
     (Bug::ReadAlone, 160),
@@ -67,10 +79,15 @@ const REVEALING_SEEDS: [(Bug, u64); 24] = [
     (Bug::ForgetUpload, 41),
     (Bug::FalseAlarm, 260),
     (Bug::RepeatRepairs, 110),
+    (Bug::ReleaseByHand, 271),
 ];
 
 fn concerns_stages(bug: Bug) -> bool {
     OF_STAGES.iter().any(|(of, _)| *of == bug)
+}
+
+fn concerns_teams(bug: Bug) -> bool {
+    OF_TEAMS.iter().any(|(of, _)| *of == bug)
 }
 
 fn concerns_databases(bug: Bug) -> bool {
@@ -98,6 +115,7 @@ fn intended_rule(bug: Bug) -> Option<&'static str> {
         .chain(OF_STAGES)
         .chain(OF_REQUESTS)
         .chain(OF_DATABASES)
+        .chain(OF_TEAMS)
         .find(|(of, _)| *of == bug)
         .map(|(_, rule)| rule)
 }
@@ -113,6 +131,7 @@ fn bugs_of_requests_runs_and_global_services_violate_the_intended_rules() {
         intended_rule(bug).is_some()
             && !concerns_stages(bug)
             && !concerns_databases(bug)
+            && !concerns_teams(bug)
             && bug != Bug::IgnoreStopFirst
     };
     check_detected(Bug::ALL.into_iter().filter(|bug| is_meant(*bug)));
@@ -133,6 +152,11 @@ fn bugs_of_databases_violate_the_intended_rules() {
     check_detected(OF_DATABASES.into_iter().map(|(bug, _)| bug));
 }
 
+#[test]
+fn bugs_of_releases_break_the_intended_promises() {
+    check_detected(OF_TEAMS.into_iter().map(|(bug, _)| bug));
+}
+
 fn check_detected(bugs: impl Iterator<Item = Bug>) {
     let mut missed = Vec::new();
     let mut told = String::new();
@@ -142,6 +166,7 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
         seeds.sort_by_key(|seed| match concerns_stages(bug) {
             true => !has_stages(*seed),
             false if concerns_databases(bug) => !has_host_losses(*seed),
+            false if concerns_teams(bug) => !is_of_team(*seed),
             false if bug == Bug::IgnoreStopFirst => !has_shared_volumes(*seed),
             false => has_further_workloads(*seed) != intended_rule(bug).is_some(),
         });

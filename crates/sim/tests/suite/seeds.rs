@@ -7,7 +7,8 @@ use crate::explain::explain;
 /// These are beyond the default range. They have a failed move off a drained node, a node that misses a removal, a lost
 /// host with an earlier copy elsewhere, restores of services that cannot restart, and restored states with fewer containers
 /// or smaller replicas than their nodes run. The later ones concern blocked transfers, scripts, halted services,
-/// recoveries without a backup, the leftover of a restore, and a newer copy on a full node.
+/// recoveries without a backup, the leftover of a restore, a newer copy on a full node, and a lost host that also had
+/// the only new replica of a stalled rollout.
 #[test]
 fn rare_seeds_violate_no_invariant() {
     for seed in [
@@ -35,6 +36,7 @@ fn rare_seeds_violate_no_invariant() {
         2_027_010_187,
         1_247_373_521,
         2_013_882_059,
+        1059,
     ] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
