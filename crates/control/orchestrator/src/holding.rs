@@ -39,7 +39,7 @@ pub(crate) fn stand_in(draft: &Draft<'_>, slot: Slot) -> Option<RevisionNumber> 
 /// Whether the rollout to a new revision has begun or has stopped, and no replica of it has become available.
 fn is_stalled(draft: &Draft<'_>) -> bool {
     let has_begun =
-        || draft.replicas().any(|one| one.revision == draft.target && one.desired == Desired::Running);
+        || draft.replicas().any(|one| one.revision == draft.target && one.desired != Desired::Prepared);
     let is_paused = matches!(draft.rollout.phase, RolloutPhase::Paused { .. });
     goes_forward(draft)
         && draft.rollout.available == 0

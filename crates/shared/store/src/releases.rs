@@ -130,10 +130,32 @@ impl State {
         }
         for service in self.services.clone().values() {
             if let Some(last) = service.last_release.clone().filter(|it| self.is_rotation(&service.key, it)) {
-                let last_release = Some(LastRelease { is_rotation: true, ..last });
+                let earlier = self.record_before_rotation(service).map(Arc::new);
+                let last_release = Some(LastRelease { is_rotation: true, earlier, ..last });
                 self.put_service(Service { last_release, ..Service::clone(service) });
             }
         }
+    }
+
+    /// Rebuilds the record that a new secret has replaced below that level. It lacks the earlier settings.
+    fn record_before_rotation(&self, service: &Service) -> Option<LastRelease> {
+        let template = |number| Some(without_secrets(&self.revision(&service.key, number)?.template));
+        let in_effect = self.releases().rev().filter(|release| !release.state.is_back());
+        let mut parts =
+            in_effect.filter_map(|release| Some((release.number, release.service(&service.key)?)));
+        let (number, last) = parts.find(|(_, part)| part.is_changed())?;
+        let from = parts.next()?.1.revision;
+        (template(last.revision) == template(service.revision) && template(from).is_some()).then_some(
+            LastRelease {
+                number,
+                from: Some(from),
+                to: last.revision,
+                replaced: None,
+                replicas: None,
+                is_rotation: false,
+                earlier: None,
+            },
+        )
     }
 
     /// A release counts for the namespace of its first service.

@@ -79,15 +79,22 @@ fn has_succeeded(release: &Release) -> bool {
 /// Refuses an undo that would leave a project without a service which the release has deleted or renamed.
 fn check_deleted(status: &ClusterStatus, number: u64, service: &ServiceKey) -> Result<(), Error> {
     let Some(release) = status.release(number).filter(|it| it.by_hand.is_none()) else { return Ok(()) };
+    let prunes =
+        |of: &Release, key: &ServiceKey| of.options.atomic.iter().any(|it| it.pruned_services.contains(key));
     let is_related = |it: &&Release| {
-        let is_shared = |part: &ReleasedService| {
-            release.service(&part.key).is_some()
-                || release.options.atomic.iter().any(|it| it.pruned_services.contains(&part.key))
-        };
-        it.services.iter().any(is_shared)
+        it.services.iter().any(|part| release.service(&part.key).is_some() || prunes(release, &part.key))
     };
-    let mut earlier = status.releases.iter().filter(|it| it.number < number && has_succeeded(it));
-    let before = earlier.rfind(is_related).into_iter().flat_map(|it| &it.services).map(|part| &part.key);
+    let mut earlier = status.releases.iter().rev().filter(|it| it.number < number && has_succeeded(it));
+    let Some(previous) = earlier.find(is_related) else { return Ok(()) };
+    // A release also names a service that it has renamed, which keeps its revision.
+    let was_replaced = |part: &ReleasedService| {
+        let before = earlier.clone().find_map(|it| it.service(&part.key));
+        prunes(previous, &part.key)
+            || part.is_changed()
+                && before.is_some_and(|before| before.revision == part.revision)
+                && previous.changes().any(|it| it.change == ReleaseChange::Created)
+    };
+    let before = previous.services.iter().filter(|part| !was_replaced(part)).map(|part| &part.key);
     let is_gone = |key: &&ServiceKey| {
         key.namespace == service.namespace
             && status.service(key).is_none_or(|it| it.service.deleting_since.is_some())
