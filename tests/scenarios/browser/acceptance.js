@@ -41,6 +41,28 @@ const steps = {
     await page.getByRole("log").getByText('HELLO_MODE="sever" is invalid').first().waitFor();
   },
 
+  async "the first page leads to a release that was taken back, and a good one is undone"() {
+    const deploy = (scene, code) => wharf([...apply(scene), "--atomic", "--set", "VERSION=1"], code);
+    await deploy("release-good", 0);
+    await deploy("release-bad", cluster.ROLLED_BACK);
+    await admin.visit("/?namespace=blog");
+    await heading("A release was taken back").waitFor();
+    await page.getByRole("link", { name: /^Release \d+$/ }).click();
+    await page.getByText("<b>cannot start</b>").waitFor();
+    await page.getByText("Duration").waitFor();
+    assert.equal(await page.getByRole("link", { name: "Undo", exact: true }).count(), 0);
+    assert.deepEqual(await violations(page), []);
+
+    const { release } = JSON.parse(await wharf([...apply("release-good"), "--atomic", "--set", "VERSION=2", "-o", "json"]));
+    await admin.visit(`/releases/blog/${release}`);
+    await page.getByRole("link", { name: "Undo", exact: true }).click();
+    await page.getByRole("button", { name: `Undo release ${release}` }).click();
+    await page.getByText("undone").first().waitFor();
+    assert.equal(await wharf("get services -n blog web -o jsonpath={.spec.env.VERSION}"), "1");
+    await admin.visit("/");
+    await wharf("delete -n blog service web");
+  },
+
   async "a canary is promoted with the keyboard"() {
     await wharf("set image -n shop checkout wharf.local/hello:2 --wait", cluster.AWAITS_PROMOTION);
     await admin.visit("/");

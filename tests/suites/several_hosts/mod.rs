@@ -46,6 +46,7 @@ mod scenarios;
 mod secrets;
 mod shared_volumes;
 mod ssh;
+mod teams;
 mod volumes;
 mod wrong_clocks;
 

@@ -64,6 +64,45 @@ fn wait_for_events(mock: &Mock, name: &str, expected: &[&str]) -> Vec<(String, V
 }
 
 #[test]
+fn the_result_of_a_release_is_announced_once() {
+    let (mock, hosts) = (Mock::start(), Hosts::start(1));
+    let shop = tests::project::Project::on(hosts.host(1));
+    let secret = hosts.cluster.folder().join("secret");
+    fs::write(&secret, signing_secret()).expect("a file");
+    add_receiver(
+        &hosts,
+        &mock,
+        "webhook",
+        &["--deploys", "--signing-secret-file", &secret.to_string_lossy()],
+    );
+    // The rollout of `web` completes long before that of `worker` has a result.
+    shop.write(
+        "
+  web: {<<: *brief, environment: [V]}
+  worker:
+    <<: *brief
+    command: sh -c 'sleep 8; [ ${V} != 2 ] || exit 1; echo >/ready; exec sleep 9999'
+    healthcheck: {test: cat /ready, interval: 1s, retries: 60}",
+    );
+    shop.ok("V=1 wharf up -d --atomic");
+    let first = ["shop/web", "shop/worker"].map(|name| wait_for_events(&mock, name, &["deploy.completed"]));
+    assert_eq!(first[0][0].0, first[1][0].0, "one message");
+
+    shop.says("V=2 wharf up -d --atomic", 3, &[]);
+    let failed = wait_for_events(&mock, "shop/worker", &["deploy.completed", "problem.began"]);
+    assert!(failed[1].1.to_string().contains("was taken back") && failed[1].1["author"]["name"] == "root");
+    shop.ok("V=3 wharf up -d --atomic");
+    wait_for_events(
+        &mock,
+        "shop/worker",
+        &["deploy.completed", "deploy.completed", "problem.began", "problem.ended"],
+    );
+    // Neither its rollout in the failed release nor its way back was a deploy.
+    wait_for_events(&mock, "shop/web", &["deploy.completed"; 2]);
+    hosts.end();
+}
+
+#[test]
 fn each_problem_has_one_beginning_and_one_end_whatever_fails() {
     let (mock, hosts) = (Mock::start(), Hosts::start(3));
     let secret = hosts.cluster.folder().join("secret");

@@ -114,6 +114,26 @@ fn off_site_backup_of_980c03c4_is_recovered_by_a_new_cluster() {
     check_recovery("980c03c4");
 }
 
+#[test]
+fn disk_of_3e400d4b_is_opened() {
+    let own: &[fn(&Host)] = &[check_wiki, check_forum, check_off_site_backups, check_history];
+    check("3e400d4b", Server::Kept, &[CHECKS_OF_B0025DF5, own].concat());
+}
+
+#[test]
+fn backup_of_3e400d4b_is_restored() {
+    check(
+        "3e400d4b",
+        Server::Restored,
+        &[CHECKS_OF_B0025DF5, &[check_wiki, check_forum, check_history]].concat(),
+    );
+}
+
+#[test]
+fn off_site_backup_of_3e400d4b_is_recovered_by_a_new_cluster() {
+    check_recovery("3e400d4b");
+}
+
 fn check_recovery(release: &str) {
     let hosts = host_with(release, &["data.tar.gz"], AFTER_RECORDING);
     let host = hosts.host(1);
@@ -285,10 +305,25 @@ fn check_forum(host: &Host) {
     wait_for_answer(8085, "/kept", "outside of volumes\n");
     let visit = "curl -sS --noproxy '*' --cacert /srv/ca.pem --resolve forum.test:443:127.0.0.1 https://forum.test/old";
     assert_eq!(host.sh(visit), "loaded image\n");
-    host.sh("wharf notify ls | grep ^mail && wharf events -A --timeline | grep forum");
+    host.sh("wharf notify ls | grep ^mail && wharf events -n forum --timeline | grep forum");
     // A restored cluster starts no empty volume beside that copy, because it may have been adopted after the backup.
     host.sh("cd /srv/notes && { wharf up -d || [ $? = 6 ]; } && wharf volume adopt notes");
     wait_for_answer(8087, "/data/notes", "a deleted note\n");
+}
+
+/// Checks that undos follow a history that was written without the marks for returns and for new secrets.
+fn check_history(host: &Host) {
+    let runs = |namespace: &str, expected: &str| {
+        let seen = host.sh(&format!("wharf exec {namespace}/web -- /busybox sh -c 'echo $VERSION $KEY'"));
+        assert_eq!(seen.trim(), expected, "{namespace}");
+    };
+    host.ok(&["rollout", "undo", "returned/web", "--wait"]);
+    runs("returned", "v1 revoked");
+    host.ok(&["rollout", "undo", "--release", "-n", "rotated", "--wait"]);
+    runs("rotated", "v1 fresh");
+    // That version had closed the release at its pause, so the abort of its canary has left the worker alone.
+    host.sh("wharf rollout history -n staged | grep staged && wharf rollout undo --release -n staged --wait");
+    assert_eq!(host.sh("wharf exec staged/worker -- /busybox sh -c 'echo $VERSION'").trim(), "v2");
 }
 
 /// Restores a volume from the release's backup, and adds a backup to its repository.

@@ -22,7 +22,7 @@ const SOON: Duration = Duration::from_secs(60);
 
 /// Returns the program of the previous release.
 fn previous() -> PathBuf {
-    std::env::var_os("WHARF_PREVIOUS_BIN").map_or_else(|| release("980c03c4"), PathBuf::from)
+    std::env::var_os("WHARF_PREVIOUS_BIN").map_or_else(|| release("3e400d4b"), PathBuf::from)
 }
 
 /// Returns the program of the last release without jobs, routes, the role `ci` and notifications.

@@ -43,8 +43,17 @@ fn project_of_588be823_keeps_its_data_and_its_availability() {
 
 #[test]
 fn project_of_980c03c4_restarts_nothing_and_its_clients_still_deploy() {
+    check_unchanged("980c03c4");
+}
+
+#[test]
+fn project_of_3e400d4b_restarts_nothing_and_its_clients_still_deploy() {
+    check_unchanged("3e400d4b");
+}
+
+fn check_unchanged(commit: &str) {
     let mut cluster = Cluster::prepare(&[]);
-    cluster.program = release("980c03c4");
+    cluster.program = release(commit);
     let mut hosts = Hosts::start_prepared(cluster, 1);
     let shop = Project::on(hosts.host(1));
     shop.write(
@@ -62,11 +71,13 @@ fn project_of_980c03c4_restarts_nothing_and_its_clients_still_deploy() {
 
     upgrade(&mut hosts);
     let shop = Project(hosts.host(1));
-    fs::copy(release("980c03c4"), hosts.host(1).path("/srv/earlier")).expect("a copy");
+    fs::copy(release(commit), hosts.host(1).path("/srv/earlier")).expect("a copy");
     shop.ok("export VERSION=1; wharf up -d --atomic; /srv/earlier up -d --atomic");
     assert_eq!(shop.ok(replicas), before);
     shop.ok("VERSION=2 wharf up -d --atomic; VERSION=3 /srv/earlier up -d --atomic");
     shop.says("wharf exec web -- sh -c set", 0, &["VERSION='3'"]);
+    shop.ok("/srv/earlier rollout history; /srv/earlier rollout undo --release --downgrade --wait");
+    shop.says("wharf exec web -- sh -c set", 0, &["VERSION='2'"]);
     hosts.end();
 }
 
