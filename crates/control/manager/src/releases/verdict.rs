@@ -74,7 +74,17 @@ impl<C: Codec> Manager<C> {
             }
             _ => {}
         }
-        match self.rollout_verdict(service, now) {
+        let counts = || orchestrator::counts(self.proposed_state(), &self.observed, &service.key, now);
+        let verdict = match (self.rollout_verdict(service, now), &service.rollout.phase) {
+            // Users may choose the primary after the deploy. Only an atomic release waits for one.
+            (Verdict::Doubtful(..), RolloutPhase::Completed { .. })
+                if release.options.atomic.is_none() && counts().available >= counts().wanted =>
+            {
+                Verdict::Done
+            }
+            (verdict, _) => verdict,
+        };
+        match verdict {
             Verdict::Done if part.is_changed() => self.change_verdict(service),
             // An earlier change of its number of replicas may wait for a lost host.
             _ if !part.is_changed()

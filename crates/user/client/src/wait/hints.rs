@@ -8,21 +8,14 @@ use crate::text::printable;
 const DENIALS: [&str; 4] = ["permission denied", "eacces", "accessdenied", "not readable"];
 /// How shells and `env` print a word that ends with a carriage return. `·` stands for the character itself.
 const CARRIAGE_RETURNS: [&str; 5] = ["\\r': ", "\\r’: ", "^M: ", "·': No such file", "·: not found"];
-/// How databases and frameworks report an outdated schema, in lower case.
-const OUTDATED_SCHEMA: [&str; 8] = [
-    "no such table",
-    "no such column",
-    "unknown column",
-    "undefinedtable",
-    "undefinedcolumn",
-    "\" does not exist",
-    "pending migration",
-    "unapplied migration",
-];
+/// The words with which databases and frameworks report an outdated schema, in lower case.
+const SCHEMA_WORDS: [&str; 6] = ["table", "column", "relation", "schema", "migration", "migrations"];
 
 /// Returns advice for a replica that fails its health check with these lines, in a service without `preDeploy`.
 pub fn migration(lines: &[String]) -> Option<&'static str> {
-    let is_sign = |line: &String| OUTDATED_SCHEMA.iter().any(|sign| line.to_lowercase().contains(sign));
+    let is_sign = |line: &String| {
+        line.to_lowercase().split(|c: char| !c.is_alphabetic()).any(|word| SCHEMA_WORDS.contains(&word))
+    };
     lines
         .iter()
         .any(is_sign)
@@ -106,7 +99,7 @@ mod tests {
             advises("ERROR: relation \"orders\" does not exist")
                 && advises("OperationalError: no such column: x")
         );
-        assert!(!advises("GET /health 404") && !advises("Killed"));
+        assert!(!advises("GET /health 404") && !advises("Killed: not executable"));
     }
 
     #[test]
