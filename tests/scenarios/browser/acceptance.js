@@ -18,7 +18,7 @@ const steps = {
     await withoutReload(async () => {
       await heading("Everything is fine").waitFor();
       await wharf([...apply("healthy", "markup"), "--wait"]);
-      await page.getByRole("link", { name: "payroll" }).waitFor();
+      await page.getByRole("link", { name: "payroll" }).first().waitFor();
       await wharf("job run -n shop report --wait");
       await heading("Some data has no backup").waitFor();
       await page.getByText("Volumes without a backup: shop/orders.1").waitFor();
