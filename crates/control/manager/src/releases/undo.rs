@@ -188,15 +188,18 @@ impl<C: Codec> Manager<C> {
         let missing =
             || RequestError::Rejected(vec![Rejected::NoRevision { service: key.clone(), revision: from }]);
         let before = state.revision(key, from).ok_or_else(missing)?;
-        if from == service.revision
-            || service.spec.is_job()
-            || !matches!(before.status, RevisionStatus::Failed { .. })
-        {
+        let is_unfit = match before.status {
+            RevisionStatus::Stable => false,
+            // An undo runs no migration, and that of this revision may never have succeeded.
+            RevisionStatus::Untried => !before.template.pre_deploy.is_empty(),
+            RevisionStatus::Failed { .. } => true,
+        };
+        if from == service.revision || service.spec.is_job() || !is_unfit {
             return Ok(Some(before));
         }
         match Revision::last_stable(state.revisions(key).filter(|it| it.number < from).map(Arc::as_ref)) {
             None if undo.failed.is_none() => Err(RequestError::Invalid(format!(
-                "revision {from} of {key} had failed, and no earlier one has worked, so nothing was taken back; \
+                "neither revision {from} of {key} nor an earlier one has worked, so nothing was taken back; \
                  `wharf rollout undo {key} --to {from}` starts it all the same"
             ))),
             stable => Ok(stable.and_then(|number| state.revision(key, number)).map(Arc::as_ref)),
