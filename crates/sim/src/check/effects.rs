@@ -225,6 +225,10 @@ fn is_taken_back(state: &State, service: &Service) -> bool {
         return false;
     };
     let has_settings = release.replaced.as_ref().is_none_or(|old| old.annotations == service.annotations);
+    // An undo passes over revisions that have not worked.
+    if earlier.status != model::RevisionStatus::Stable && service.revision < earlier.number {
+        return true;
+    }
     // Later values of secrets stay, in a revision of their own.
     let bare =
         |number| state.revision(&service.key, number).map(|it| model::rollout::without_secrets(&it.template));
