@@ -168,7 +168,12 @@ fn connections_follow_the_primary_and_never_stick_to_a_lost_host() {
         shop.change("plain", host, "touch");
         shop.wait_until_false("plain", host, "ready");
     }
-    reaches(&connect(member, plain), 3);
+    // Host 1 hears of that after the servers.
+    wait_for("connections to host 3 alone", SOON, || {
+        let greeter = |_| connect(member, plain).recv_timeout(SOON).ok()?.ok().map(|(host, _)| host);
+        let greeters = Vec::from_iter((0..20).map(greeter));
+        if greeters == [Some(3); 20] { Ok(()) } else { Err(greeters) }
+    });
     hosts.host(3).lose_power();
     streams.into_iter().for_each(assert_is_reset);
     // `plain` still leads to the lost host, which has its only ready replica.
