@@ -138,8 +138,12 @@ pub fn taken_ports(state: &State, visible: Option<&model::NamespaceSet>) -> Vec<
 
 /// Describes a route that the revision with the traffic cannot serve, because it lacks the port or never had the route.
 pub fn missing_port(state: &State, service: &Service, route: &Route, is_preview: bool) -> Option<String> {
-    if state.handovers().iter().any(|handover| handover.route.selector() == route.selector()) {
-        return None;
+    if let Some(handover) = state.handovers().iter().find(|it| it.route.selector() == route.selector()) {
+        let from = state.service(&handover.from)?;
+        return state.route_port(from, from.revision, &handover.route).is_none().then(|| format!(
+            "{} answers in place of {} and lacks the port of this route, so requests get status 503; deploy {1} successfully",
+            from.key, handover.to
+        ));
     }
     let unreleased = service.split().filter(|split| split.percent == 0 && !is_preview);
     let serving = unreleased.map_or(service.revision, |split| split.old);

@@ -81,8 +81,12 @@ pub(crate) fn history(state: &State) -> Vec<String> {
         )
     });
     let handovers = state.handovers().iter().filter(|it| state.is_pending(it));
-    let handovers =
-        handovers.map(|it| format!("{} serves {} for {}", it.from.name, it.route.name(), it.to.name));
+    let handovers = handovers.map(|it| {
+        let from = state.service(&it.from).unwrap();
+        let port = state.route_port(from, from.revision, &it.route);
+        let port = port.map_or("no port".to_owned(), |port| format!("port {port}"));
+        format!("{} serves {} for {} at {port}", it.from.name, it.route.name(), it.to.name)
+    });
     let volumes = state.volumes().iter().map(|volume| format!("volume {}", volume.key));
     entries.chain(services).chain(handovers).chain(volumes).collect()
 }

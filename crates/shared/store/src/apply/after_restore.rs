@@ -184,9 +184,12 @@ impl State {
             self.reported_specs(&service.key).find(|(newer, _)| newer.revision == revision)
         else {
             let ports = &self.revision(&service.key, revision)?.template.ports;
-            // The spec may have given up the port together with the route.
-            let is_handed_over = self.handovers.iter().any(|it| it.from == service.key && it.route == *route);
-            return route.port_in(if is_handed_over { ports } else { declared }, ports);
+            if !self.handovers.iter().any(|it| it.from == service.key && it.route == *route) {
+                return route.port_in(declared, ports);
+            }
+            // The route of a handover is in no spec, and names the port of the revision that served at its beginning.
+            let mut known = self.revisions(&service.key).rev().map(|it| &it.template.ports);
+            return route.port_in(ports, ports).or_else(|| known.find_map(|had| route.port_in(had, ports)));
         };
         let port_of = |replica: &Replica| {
             let ports = self.ports_of(replica);
