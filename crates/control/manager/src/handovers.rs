@@ -52,13 +52,13 @@ impl<C: Codec> Manager<C> {
 
 /// Returns the commands that have to precede a change which leads from one state to the other.
 pub(crate) fn commands(change: &Change, before: &State, after: &State) -> Vec<Command> {
+    if before.level() < FeatureLevel::GOVERNING_RELEASES {
+        return Vec::new();
+    }
     let services = change.objects.iter().filter_map(|(key, _)| key.as_service());
     let has_effect = |key: &&ServiceKey| {
-        let routes = |state: &'_ State| {
-            state.routed_services().find(|it| it.key == **key).map(|it| it.spec.routes.clone())
-        };
         before.handovers().iter().any(|it| it.from.namespace == key.namespace)
-            || routes(before) != routes(after)
+            || declared_routes(before, key) != declared_routes(after, key)
     };
     let namespaces = BTreeSet::from_iter(services.filter(has_effect).map(|key| &key.namespace));
     let command = |namespace: &Name| {
@@ -66,11 +66,11 @@ pub(crate) fn commands(change: &Change, before: &State, after: &State) -> Vec<Co
         let known = before.handovers().iter().filter(|it| it.from.namespace == *namespace);
         (!known.eq(&handovers)).then(|| Command::PutHandovers { namespace: namespace.clone(), handovers })
     };
-    namespaces
-        .into_iter()
-        .filter(|_| before.level() >= FeatureLevel::GOVERNING_RELEASES)
-        .filter_map(command)
-        .collect()
+    namespaces.into_iter().filter_map(command).collect()
+}
+
+fn declared_routes<'a>(state: &'a State, key: &ServiceKey) -> &'a [Route] {
+    state.service(key).filter(|it| it.deleting_since.is_none()).map_or(&[], |it| &it.spec.routes)
 }
 
 /// A route that a user removes is gone at once, because that may be meant to close it. Only an undo hands it over.

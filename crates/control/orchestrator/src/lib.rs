@@ -21,8 +21,9 @@
 //! Start reading at [`reconcile`]; then `slot_replica` (the knowledge about one replica), `draft` (the plan in
 //! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
 //! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
-//! waits for; `handovers` adds those that take over its routes), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
-//! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
+//! waits for), `handovers` (services that take over its routes), `holding` (what runs meanwhile) and `failure` (when a
+//! revision has failed). `runs` plans jobs, `preDeploy` and `wharf run`; their replicas are in no slot of the service.
+//! `wanted` lists the slots to fill, `global` handles
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
 //! fails those that crash soon after they have become available.

@@ -1,7 +1,7 @@
-//! The way back through the history.
+//! Finds the changes of a service that an undo can take back. Start at [`Service::way_back`].
 //!
-//! The history ([`Release`]) says what was changed and by whom. Each service keeps what those changes have replaced in it
-//! ([`LastRelease`]), under the same numbers. Clients and the leader find the target of an undo with [`Service::way_back`].
+//! The history lists releases and changes by hand ([`Release`]). Each service keeps the revision and the settings that
+//! those have replaced in it ([`LastRelease`]), under the same numbers. Clients and the leader use the same function.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -150,6 +150,11 @@ impl Release {
         self.services.iter().filter(|part| part.is_changed())
     }
 
+    /// Whether it deletes a service after its success. Only an atomic release records that.
+    pub fn prunes(&self, key: &ServiceKey) -> bool {
+        self.options.atomic.iter().any(|atomic| atomic.pruned_services.contains(key))
+    }
+
     /// Iterates over the namespaces of all objects that it names, with repetitions.
     pub fn named_namespaces(&self) -> impl Iterator<Item = &Name> {
         let of_sets = self.value_sets.iter().map(|values| &values.set.namespace);
@@ -224,10 +229,10 @@ impl Release {
         Release { state, since, ..self.clone() }
     }
 
-    /// Returns its failures and its remark as one text.
+    /// Returns its failures and its remark as one text, or else the description of a change by hand.
     pub fn reason(&self) -> String {
         let failures = self.failures().map(|(part, failure)| format!("{} {}", part.key, failure.reason));
-        Vec::from_iter(failures.chain(self.remark.clone())).join("; ")
+        Vec::from_iter(failures.chain(self.remark.clone()).chain(self.by_hand.clone())).join("; ")
     }
 
     /// Returns the name of its state in tables and JSON.

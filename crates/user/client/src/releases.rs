@@ -79,17 +79,15 @@ fn has_succeeded(release: &Release) -> bool {
 /// Refuses an undo that would leave a project without a service which the release has deleted or renamed.
 fn check_deleted(status: &ClusterStatus, number: u64, service: &ServiceKey) -> Result<(), Error> {
     let Some(release) = status.release(number).filter(|it| it.by_hand.is_none()) else { return Ok(()) };
-    let prunes =
-        |of: &Release, key: &ServiceKey| of.options.atomic.iter().any(|it| it.pruned_services.contains(key));
     let is_related = |it: &&Release| {
-        it.services.iter().any(|part| release.service(&part.key).is_some() || prunes(release, &part.key))
+        it.services.iter().any(|part| release.service(&part.key).is_some() || release.prunes(&part.key))
     };
     let mut earlier = status.releases.iter().rev().filter(|it| it.number < number && has_succeeded(it));
     let Some(previous) = earlier.find(is_related) else { return Ok(()) };
     // A release also names a service that it has renamed, which keeps its revision.
     let was_replaced = |part: &ReleasedService| {
         let before = earlier.clone().find_map(|it| it.service(&part.key));
-        prunes(previous, &part.key)
+        previous.prunes(&part.key)
             || part.is_changed()
                 && before.is_some_and(|before| before.revision == part.revision)
                 && previous.changes().any(|it| it.change == ReleaseChange::Created)

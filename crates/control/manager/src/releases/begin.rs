@@ -8,7 +8,7 @@ use model::{
 };
 use store::{Outcome, State};
 
-use super::verdict::Verdict;
+use super::verdict::{Needs, Verdict};
 use crate::{Applied, AppliedService, Codec, Manager, Reply, RequestError, requests::Change};
 
 pub(crate) enum Beginning {
@@ -126,7 +126,9 @@ impl<C: Codec> Manager<C> {
         let change = match applied.outcome {
             Outcome::Created { .. } => ReleaseChange::Created,
             Outcome::Changed { .. } => ReleaseChange::Changed,
-            Outcome::Unchanged { .. } if !matches!(self.rollout_verdict(service, now), Verdict::Done) => {
+            Outcome::Unchanged { .. }
+                if !matches!(self.rollout_verdict(service, Needs::Primary, now), Verdict::Done) =>
+            {
                 ReleaseChange::AlreadyDown
             }
             Outcome::Unchanged { .. } | Outcome::Deleted | Outcome::Done => ReleaseChange::Unchanged,
@@ -220,10 +222,8 @@ fn absorb(new: &mut Release, old: &Release) {
     }
     // The author of the successor may have no rights in other namespaces.
     let own = BTreeSet::from_iter(new.services.iter().map(|part| part.key.namespace.clone()));
-    let prunes =
-        |release: &Release, key| release.options.atomic.iter().any(|it| it.pruned_services.contains(key));
     // A service that both prune may have given up routes, which it has to get back after a failure.
-    let is_pruned = |key| prunes(new, key) && !prunes(old, key);
+    let is_pruned = |key| new.prunes(key) && !old.prunes(key);
     let undeclared = old.changes().filter(|part| new.service(&part.key).is_none() && !is_pruned(&part.key));
     let undeclared = Vec::from_iter(undeclared.filter(|part| own.contains(&part.key.namespace)));
     new.services.extend(undeclared.into_iter().map(|part| ReleasedService { failure: None, ..part.clone() }));

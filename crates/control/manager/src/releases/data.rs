@@ -65,13 +65,14 @@ fn began_empty(volume: &Volume) -> bool {
 ///
 /// They would tie the next attempt to their nodes and owners, and to half of a database with the wrong password.
 pub(super) fn created_volumes(state: &State, release: &Release) -> Vec<VolumeKey> {
+    if !release.is_first() || !release.has_to_return() {
+        return Vec::new();
+    }
     let volumes = state.volumes().iter().filter(|volume| {
         let is_own = |part: &ReleasedService| {
             part.key.namespace == volume.key.namespace && part.new_volumes.contains(&volume.key.name)
         };
-        release.is_first()
-            && release.has_to_return()
-            && release.changes().any(is_own)
+        release.changes().any(is_own)
             && began_empty(volume)
             && state.mounting_services(&volume.key).next().is_none()
     });

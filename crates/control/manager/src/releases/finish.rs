@@ -14,7 +14,7 @@ use store::{Command, State, Step, VolumeChange};
 
 use super::{
     data::created_volumes,
-    verdict::{Verdict, failure},
+    verdict::{Needs, Verdict, failure},
 };
 use crate::{
     Codec, Manager, RequestError, handovers,
@@ -186,7 +186,7 @@ impl<C: Codec> Manager<C> {
         match self.proposed_state().service(&part.key).filter(|_| part.is_changed()) {
             Some(service) if service.deleting_since.is_some() => Verdict::Open,
             Some(service) if service.last_release.as_ref().is_some_and(|it| it.number <= release.number) => {
-                self.rollout_verdict(service, now)
+                self.rollout_verdict(service, Needs::Primary, now)
             }
             Some(_) | None => Verdict::Done,
         }

@@ -62,9 +62,9 @@ impl<C: Codec> Manager<C> {
             )));
         }
         let belongs = |service: &Service, change: &ChangeInHistory<'_>| {
-            let has_moved_on = change.is_back()
+            let was_left = change.is_back()
                 && ![change.record.from, Some(change.record.to)].contains(&Some(service.revision));
-            !has_moved_on && (change.has_number(found.number()) || change.has_number(found.record.number))
+            !was_left && (change.has_number(found.number()) || change.has_number(found.record.number))
         };
         let services = state.services_in(&named.namespace).filter_map(|service| {
             Some((&**service, service.way_back(&history).into_iter().find(|it| belongs(service, it))?.record))
@@ -76,8 +76,8 @@ impl<C: Codec> Manager<C> {
         // A release in several namespaces is back with the last of them.
         let is_back = |part: &ReleasedService| {
             state.service(&part.key).is_none_or(|it| {
-                let has_moved_on = it.last_release.as_ref().is_some_and(|last| last.to > part.revision);
-                it.deleting_since.is_some() || it.revision != part.revision && !has_moved_on
+                let has_later_change = it.last_release.as_ref().is_some_and(|last| last.to > part.revision);
+                it.deleting_since.is_some() || it.revision != part.revision && !has_later_change
             })
         };
         let is_whole =

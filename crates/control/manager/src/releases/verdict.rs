@@ -28,6 +28,13 @@ pub(super) enum Verdict {
     Superseded,
 }
 
+/// The replica without which a service of members counts as down.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    Replica,
+    Primary,
+}
+
 pub(super) fn failure(kind: FailureKind, reason: impl Into<String>) -> ReleaseFailure {
     ReleaseFailure { kind, reason: reason.into() }
 }
@@ -74,23 +81,15 @@ impl<C: Codec> Manager<C> {
             }
             _ => {}
         }
-        let counts = || orchestrator::counts(self.proposed_state(), &self.observed, &service.key, now);
-        let verdict = match (self.rollout_verdict(service, now), &service.rollout.phase) {
-            // Users may choose the primary after the deploy. Only an atomic release waits for one.
-            (Verdict::Doubtful(..), RolloutPhase::Completed { .. })
-                if release.options.atomic.is_none() && counts().available >= counts().wanted =>
-            {
-                Verdict::Done
-            }
-            (verdict, _) => verdict,
-        };
-        match verdict {
+        // Users may choose the primary after the deploy. Only an atomic release waits for one.
+        let needs = if release.options.atomic.is_some() { Needs::Primary } else { Needs::Replica };
+        match self.rollout_verdict(service, needs, now) {
             Verdict::Done if part.is_changed() => self.change_verdict(service),
             // An earlier change of its number of replicas may wait for a lost host.
             _ if !part.is_changed()
                 && service.rollout.from == Some(part.revision)
                 && !service.spec.is_job()
-                && !self.is_down(service, now) =>
+                && !self.is_down(service, Needs::Primary, now) =>
             {
                 Verdict::Done
             }
@@ -99,7 +98,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Judges the last rollout of a service, whatever has begun it.
-    pub(super) fn rollout_verdict(&self, service: &Service, now: Timestamp) -> Verdict {
+    pub(super) fn rollout_verdict(&self, service: &Service, needs: Needs, now: Timestamp) -> Verdict {
         let to = service.rollout.to;
         match &service.rollout.phase {
             _ if service.spec.is_job() && service.spec.rollout_cause().is_none() => Verdict::Done,
@@ -108,7 +107,7 @@ impl<C: Codec> Manager<C> {
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
                 self.obstacle(service, now).unwrap_or(Verdict::Open)
             }
-            RolloutPhase::Completed { .. } if self.is_down(service, now) => {
+            RolloutPhase::Completed { .. } if self.is_down(service, needs, now) => {
                 let down = failure(FailureKind::Late, "has no replica that serves");
                 self.obstacle(service, now)
                     .unwrap_or(Verdict::Doubtful(down, service.spec.update.healthy_deadline))
@@ -124,8 +123,8 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// Whether a service has no available replica, or has members and no primary.
-    fn is_down(&self, service: &Service, now: Timestamp) -> bool {
+    /// Whether a service has no available replica, or lacks a primary that it needs.
+    fn is_down(&self, service: &Service, needs: Needs, now: Timestamp) -> bool {
         if service.spec.is_job() {
             return false;
         }
@@ -135,8 +134,9 @@ impl<C: Codec> Manager<C> {
         let is_up = |node| state.node(node).is_some_and(|node| node.down_since.is_none());
         let replicas = state.replicas_of(&service.key).filter(|replica| replica.node.is_some_and(is_up));
         let mut seen = replicas.filter_map(|replica| self.observed.replica(replica.id));
-        let lacks_primary =
-            service.spec.template.main.health.primary.is_some() && !seen.any(|seen| seen.is_primary);
+        let lacks_primary = needs == Needs::Primary
+            && service.spec.template.main.health.primary.is_some()
+            && !seen.any(|seen| seen.is_primary);
         counts.finished < counts.wanted && (counts.available == 0 || lacks_primary)
     }
 

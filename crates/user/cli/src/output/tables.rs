@@ -248,7 +248,7 @@ pub fn releases(releases: &[model::Release], clock: &Clock, width: Width) -> Tab
             release.options.commit.as_ref().map_or(of_job, |commit| commit.id.clone()),
             name,
             text_or_dash(&Vec::from_iter(changes).join(",")),
-            text_or_dash(&release.by_hand.clone().unwrap_or_else(|| release.reason())),
+            text_or_dash(&release.reason()),
         ];
         width.cells(normal, || vec![repository, job])
     };

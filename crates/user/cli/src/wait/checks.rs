@@ -1,4 +1,5 @@
-//! Reports a new replica that runs but keeps failing its health check or lacks memory, long before its deadline ends the rollout.
+//! Reports a new replica that runs but keeps failing its health check or lacks memory, long before its deadline ends
+//! the rollout.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -40,7 +40,7 @@ pub fn release(release: &model::Release) -> Release {
     Release {
         release: release.number,
         status: release.status(),
-        reason: release.by_hand.clone().unwrap_or_else(|| release.reason()),
+        reason: release.reason(),
         commit: release.options.commit.as_ref().map(|commit| commit.id.clone()),
         subject: release
             .options
