@@ -225,15 +225,14 @@ fn is_taken_back(state: &State, service: &Service) -> bool {
         return false;
     };
     let has_settings = release.replaced.as_ref().is_none_or(|old| old.annotations == service.annotations);
-    // An undo passes over revisions that have not worked.
-    if earlier.status != model::RevisionStatus::Stable && service.revision < earlier.number {
-        return true;
-    }
+    // An undo may pass over revisions that have not worked, to the last one that has.
+    let is_stable = |it: &model::Revision| it.status == model::RevisionStatus::Stable;
+    let last_stable = state.revisions(&service.key).rfind(|it| it.number <= earlier.number && is_stable(it));
     // Later values of secrets stay, in a revision of their own.
     let bare =
         |number| state.revision(&service.key, number).map(|it| model::rollout::without_secrets(&it.template));
-    bare(service.revision) == bare(earlier.number) && has_settings
-        || service.was_script(earlier)
+    let mut targets = [earlier].into_iter().chain(last_stable);
+    targets.any(|it| bare(service.revision) == bare(it.number) && has_settings || service.was_script(it))
         || !service.spent_slots().is_empty()
 }
 
