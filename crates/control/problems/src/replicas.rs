@@ -48,7 +48,8 @@ struct Trouble {
 /// not restarted in place, so only events show their loop.
 pub(super) fn recently_replaced(view: &View, now: Timestamp) -> BTreeMap<&ServiceKey, &Event> {
     let events = view.state.events().rev();
-    let recent: Vec<_> = events.take_while(|it| now.since(it.at).0 < 2 * RECOVERY.0).collect();
+    // Events from before a correction of the clock can be in the future.
+    let recent: Vec<_> = events.take_while(|it| now.0.abs_diff(it.at.0) < 2 * RECOVERY.0).collect();
     let (mut exited, mut replaced) = (BTreeSet::new(), BTreeMap::new());
     for event in recent.into_iter().rev() {
         match (&event.service, &event.kind) {
