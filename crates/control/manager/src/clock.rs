@@ -40,6 +40,8 @@ pub(crate) struct Clock {
     /// The time of the own clock when `last` was learned.
     last_learned_at: Option<Timestamp>,
     wall: Option<Timestamp>,
+    /// The own clock and the time of day at the last look for a jump.
+    compared: Option<(Timestamp, Timestamp)>,
     /// The first and the latest time of the own clock in the last period with a leader, apart from ordinary elections.
     with_leader: Option<(Timestamp, Timestamp)>,
 }
@@ -98,6 +100,13 @@ impl Clock {
         self.wall.unwrap_or(self.local)
     }
 
+    /// Whether the time of day has jumped since the last call.
+    fn has_wall_jumped(&mut self) -> bool {
+        let before = self.compared.replace((self.local, self.wall()));
+        let expected = before.map(|(local, wall)| shifted(self.local, local, wall));
+        expected.is_some_and(|expected| difference(expected, self.wall()) > MIN_CORRECTION)
+    }
+
     /// Returns the time of day if the cluster's time differs from it noticeably.
     fn correction(&self) -> Option<Timestamp> {
         let (wall, now) = (self.wall(), self.now());
@@ -112,6 +121,10 @@ impl Clock {
 impl<C: Codec> Manager<C> {
     /// Sets the cluster's time to the wall clock, if they differ and no deadline is running.
     pub(crate) fn align_clock(&mut self) {
+        // Schedules follow the time of day also while the cluster's time cannot.
+        if self.clock.has_wall_jumped() && self.leader.leads() {
+            self.reschedule();
+        }
         let (Some(right), now) = (self.clock.correction(), self.clock.now()) else { return };
         // A deadline that has passed must not start running again either. Both states are checked, because proposed
         // commands are lost if another leader takes over, and that leader continues from the applied state.
