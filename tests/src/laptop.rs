@@ -208,7 +208,7 @@ impl Laptop {
         self.says(
             "wharf cluster status; ls .config/wharf/backups; wharf status",
             0,
-            &["level    24", &format!("level-{level}.key")],
+            &[&format!("level    {}", model::FeatureLevel::NEWEST.0), &format!("level-{level}.key")],
         );
         assert_eq!(containers(), before);
         assert!(
