@@ -72,7 +72,7 @@ impl Placement {
             |service: &ServiceKey| state.replicas_of(service).any(|replica| is_unplaced(replica));
         self.is_dirty |= changes.services.iter().any(has_unplaced);
         // Another service may have dropped the `apartFrom` that excludes a replica, or begun to share its volume.
-        let is_excluded = |on: &WaitingOn| matches!(on, WaitingOn::Placement { reason, .. } if !reason.excluded.is_empty() || reason.volume_conflict.is_some());
+        let is_excluded = |on: &WaitingOn| matches!(on, WaitingOn::Placement { reason, .. } if !reason.excluded.is_empty() || reason.data_wait().is_some());
         self.is_dirty |= !changes.services.is_empty() && self.unplaceable.values().flatten().any(is_excluded);
     }
 }
@@ -178,8 +178,7 @@ impl<C: Codec> Manager<C> {
             if let Some(reason) = slot_conflict(self.reported_copies(), replica) {
                 decisions.push(Decision::Unplaceable { replica: replica.id, reason });
             } else if let Some(awaited) = recovery_order::awaited(self.reported_copies(), replica, now) {
-                let reason =
-                    Unplaceable { volume_conflict: Some(awaited), not_ready: 1, ..Unplaceable::default() };
+                let reason = Unplaceable::for_data(model::DataWait::Turn, awaited);
                 decisions.push(Decision::Unplaceable { replica: replica.id, reason });
                 self.leader.placement.retry_at_tick = true;
             } else if let Some((other, held)) = sharing_conflict() {

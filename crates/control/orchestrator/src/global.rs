@@ -81,7 +81,7 @@ fn explain(draft: &Draft<'_>, slot: Slot, reason: LeftOut<'_>) -> String {
         LeftOut::Down => "is down".to_owned(),
         LeftOut::Cordoned => "is cordoned".to_owned(),
         LeftOut::Draining => "is being drained; its replica stops after all others".to_owned(),
-        LeftOut::Unfit(reason) if reason.volume_conflict.is_some() || reason.nodes == 0 => {
+        LeftOut::Unfit(reason) if reason.data_wait().is_some() || reason.nodes == 0 => {
             format!("cannot use the volumes of slot {slot}: {reason}")
         }
         LeftOut::Unfit(reason)

@@ -200,7 +200,7 @@ impl Workload<'_> {
         let reason = placement.or(left_out)?;
         let frees_room = reason.too_little_cpu + reason.too_little_memory > 0
             && waiting.iter().any(|waiting| matches!(waiting, WaitingOn::Stop { .. }));
-        if frees_room || reason.not_ready > 0 && (lacks_node || self.waits_for_silent_nodes(reason, lost)) {
+        if frees_room || reason.may_pass() && (lacks_node || self.waits_for_silent_nodes(reason, lost)) {
             return None;
         }
         let reason = match (placement, oldest.target) {

@@ -206,4 +206,4 @@ pub use volume::{
 pub use volume_copy::{CopyKind, CopyRole, DataTimes, KeptCopy, VolumeCopy};
 pub use volume_inventory::{CopyHistory, CurrentCopy, HeldCopy, VolumeGeneration, VolumeInventory};
 pub use volume_mounts::VolumeUse;
-pub use waiting::{BoundVolume, Unplaceable, WaitingOn};
+pub use waiting::{BoundVolume, DataWait, Unplaceable, WaitingOn};

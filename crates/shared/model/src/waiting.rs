@@ -106,7 +106,7 @@ pub struct BoundVolume {
 pub struct Unplaceable {
     /// The volumes of the replica that have data. Only their node can take it, and the numbers concern this node.
     pub volumes: Vec<BoundVolume>,
-    /// Why it is uncertain which data the replica has to use, with advice. The numbers do not matter then.
+    /// The text of a [`DataWait`], with advice. Use [`Unplaceable::for_data`] and [`Unplaceable::data_wait`].
     pub volume_conflict: Option<String>,
     pub nodes: u32,
     pub not_ready: u32,
@@ -136,6 +136,15 @@ pub struct Unplaceable {
     pub other_platform: BTreeMap<String, u32>,
 }
 
+/// The event for which a replica waits because of its data, whatever the nodes could take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataWait {
+    /// The cluster ends the wait: a restore, a report of a node, or the start of another service.
+    Turn,
+    /// A user has to choose a copy, or to change a mount.
+    Decision,
+}
+
 impl fmt::Display for Unplaceable {
     /// `2 of 3 nodes lack label disk=ssd, 1 has too little memory (wants 512Mi, most free is 23.0Gi)`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -163,6 +172,22 @@ impl fmt::Display for Unplaceable {
 }
 
 impl Unplaceable {
+    pub fn for_data(wait: DataWait, text: String) -> Unplaceable {
+        // Stored events and older clients know a turn by this count.
+        let not_ready = u32::from(wait == DataWait::Turn);
+        Unplaceable { volume_conflict: Some(text), not_ready, ..Unplaceable::default() }
+    }
+
+    pub fn data_wait(&self) -> Option<DataWait> {
+        let wait = if self.not_ready > 0 { DataWait::Turn } else { DataWait::Decision };
+        self.volume_conflict.as_ref().map(|_| wait)
+    }
+
+    /// Whether the wait may end by itself, because nodes connect again or the turn of the data comes.
+    pub fn may_pass(&self) -> bool {
+        self.not_ready > 0
+    }
+
     /// `its volume db-data.1 is on node host-2, which is not ready`
     fn explain_volumes(&self, first: &BoundVolume, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let BoundVolume { volume, node } = first;

@@ -155,7 +155,7 @@ impl<C: Codec> Manager<C> {
             }
             WaitingOn::Placement { reason, .. } if !advances => Some(Verdict::Doubtful(
                 failure(FailureKind::Unplaceable, format!("cannot be scheduled: {reason}")),
-                if reason.not_ready > 0 { PATIENCE_WITH_NODES } else { PATIENCE },
+                if reason.may_pass() { PATIENCE_WITH_NODES } else { PATIENCE },
             )),
             WaitingOn::Readiness { deadline, .. } if awaits_upgrade && *deadline <= now => {
                 Some(Verdict::Doubtful(failure(FailureKind::Late, format!("is late: {waiting}")), PATIENCE))

@@ -1,7 +1,7 @@
 //! Explains why a replica cannot be placed while it is uncertain which copy of a volume has the right data, and how users
 //! decide that. `store::ReportedCopies` finds such copies.
 
-use model::{FeatureLevel, Replica, ServiceKey, Unplaceable, VolumeCopy, VolumeKey, VolumeUse};
+use model::{DataWait, FeatureLevel, Replica, ServiceKey, Unplaceable, VolumeCopy, VolumeKey, VolumeUse};
 use store::{ReportedCopies, State};
 
 /// Returns the reason why no replica may use a volume, with advice. `None` if its data is certain.
@@ -50,8 +50,7 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
 /// Returns the reason why a replica has to wait for a decision or a report about its volumes.
 pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {
     let state = copies.state;
-    let waiting =
-        |reason| Unplaceable { volume_conflict: Some(reason), not_ready: 1, ..Unplaceable::default() };
+    let waiting = |reason| Unplaceable::for_data(DataWait::Turn, reason);
     let awaited =
         awaited_after_restore(state, replica).or_else(|| super::members::awaited_member(copies, replica));
     awaited.map(waiting).or_else(|| copy_conflict(copies, replica)).or_else(|| {
@@ -69,7 +68,7 @@ fn copy_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplac
             return None;
         }
         if let Some(conflict) = explain_conflict(copies, &volume) {
-            return Some(Unplaceable { volume_conflict: Some(conflict), ..Unplaceable::default() });
+            return Some(Unplaceable::for_data(DataWait::Decision, conflict));
         }
         if state.volumes().get(&volume).is_some() || state.level() < FeatureLevel::COPY_REPORTS {
             return None;
@@ -79,7 +78,7 @@ fn copy_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplac
         let silent = &up.find(|node| observed.inventory(node.info.id).is_none())?.info.name;
         let conflict =
             format!("volume {volume} is created when node {silent} has reported its volumes, or is down");
-        Some(Unplaceable { volume_conflict: Some(conflict), not_ready: 1, ..Unplaceable::default() })
+        Some(Unplaceable::for_data(DataWait::Turn, conflict))
     })
 }
 
@@ -116,5 +115,5 @@ pub(crate) fn explain_sharing_conflict(
         "volume {volume} is in use by service {other}, and {lacking} mounts it without `shared: true`: add that, or \
          remove the mount from one of the services"
     );
-    Unplaceable { volume_conflict: Some(conflict), ..Unplaceable::default() }
+    Unplaceable::for_data(DataWait::Decision, conflict)
 }

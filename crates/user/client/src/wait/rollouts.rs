@@ -129,7 +129,7 @@ fn evaluate_availability(found: &ServiceView) -> Verdict {
     let Service { key, revision, rollout, .. } = &found.service;
     if lacks_replicas(found) {
         let has_turn_later = found.waiting_on.iter().any(|waiting| {
-            matches!(&waiting.on, WaitingOn::Placement { reason, .. } if reason.volume_conflict.is_some() && reason.not_ready > 0)
+            matches!(&waiting.on, WaitingOn::Placement { reason, .. } if reason.data_wait() == Some(model::DataWait::Turn))
         });
         return match (open(found), &rollout.phase) {
             (Verdict::Open(step, Some(doubt)), _) if has_turn_later => {
@@ -234,7 +234,7 @@ fn could_stop_first(found: &ServiceView, slot: Slot) -> bool {
 
 /// Returns the doubt about a replica that no node can run.
 pub fn unplaceable(reason: &Unplaceable) -> Doubt {
-    let patience = if reason.not_ready > 0 { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
+    let patience = if reason.may_pass() { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
     let text = format!("cannot be scheduled: {reason}{}", conversion_advice(reason));
     Doubt { patience, outcome: Outcome::Unplaceable, text }
 }
