@@ -213,7 +213,7 @@ fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume, now: Now) -> Res
         let (key, subject) = (&volume.key, BackupSubject::Volume(volume.key.clone()));
         check_at_rest(cluster, key)?;
         let record = state.backups().of_volume(key);
-        let failed_at = record.and_then(|it| Some(it.restore.as_ref()?.failure.as_ref()?.at));
+        let failed_at = record.and_then(|it| Some(it.restore.as_ref()?.failure.as_ref()?.at.0));
         if volume.is_host_folder() {
             return Err(Obstacle::HostFolder(key.clone()));
         } else if failed_at.is_some() && failed_at >= lost_at {

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use backoff::Backoff;
 use model::{
     BackupDetails, BackupSubject, ClusterId, CopyId, Digest, FeatureLevel, Millis, NodeId, PendingRestore,
-    Retention, StoredBackup, Timestamp, VolumeKey,
+    RestorePhase, Retention, StoredBackup, Timestamp, VolumeKey,
 };
 use store::{BackupChange, ReportedCopies, State};
 
@@ -168,15 +168,14 @@ impl Planner {
     pub fn begin(&mut self, cluster: ReportedCopies<'_>, now: Now) -> Vec<Task> {
         let (state, before) = (cluster.state, self.running.len());
         for (subject, restore) in state.backups().restores() {
-            let retry = restore
-                .failure
-                .as_ref()
-                .map(|failure| retry_at(failure, Backoff::from_secs(5, 60), now.wall));
-            if retry.is_none_or(|at| at <= now.wall)
-                && restore.fetched_on.is_none()
-                && !self.runs(subject)
-                && !self.is_locked()
-            {
+            let is_due = match restore.phase() {
+                RestorePhase::Fetching => true,
+                RestorePhase::Retrying(failure) => {
+                    retry_at(failure, Backoff::from_secs(5, 60), now.wall) <= now.wall
+                }
+                RestorePhase::Fetched(_) | RestorePhase::Ended(_) => false,
+            };
+            if is_due && !self.runs(subject) && !self.is_locked() {
                 self.begin_restore(cluster, subject, now);
             }
         }

@@ -42,7 +42,7 @@ pub fn due_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Timest
                     retry_at(failure, Backoff::from_secs(10, 1_440), now.wall)
                 }
             };
-            Some(next_after(state, subject, failure.at).map_or(retry, |next| next.min(retry)))
+            Some(next_after(state, subject, failure.at.0).map_or(retry, |next| next.min(retry)))
         }
         Some(_) | None => scheduled_at(state, subject, now),
     }
@@ -56,7 +56,7 @@ pub fn is_overdue(state: &State, subject: &BackupSubject, now: Now) -> bool {
 }
 
 pub(crate) fn retry_at(failure: &BackupFailure, backoff: Backoff, wall: Timestamp) -> Timestamp {
-    if failure.at > wall { wall } else { failure.at + Millis::from(backoff.pause_after(failure.count)) }
+    if failure.at.0 > wall { wall } else { failure.at.0 + Millis::from(backoff.pause_after(failure.count)) }
 }
 
 fn scheduled_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Timestamp> {

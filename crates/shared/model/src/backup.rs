@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    ClusterId, CopyId, Digest, FeatureLevel, Millis, Mount, Name, NodeId, RevisionNumber, Schedule,
-    SecretText, Slot, Timestamp, Version, VolumeKey,
+    ClusterId, Digest, FeatureLevel, Millis, Mount, Name, PendingRestore, RevisionNumber, Schedule,
+    SecretText, Slot, TimeOfDay, Timestamp, Version, VolumeKey,
 };
 
 /// The wishes of a service for the backups of its volumes.
@@ -322,88 +322,15 @@ impl BackupRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupFailure {
     pub reason: String,
-    /// The time of day of the last attempt.
-    pub at: Timestamp,
+    /// The end of the last attempt. A cancellation has no other clock than the cluster's, which usually agrees.
+    pub at: TimeOfDay,
     /// The number of attempts that have failed in a row.
     pub count: u32,
 }
 
-/// A restore that has not succeeded yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PendingRestore {
-    /// A random number.
-    pub id: u64,
-    pub backup: String,
-    /// The subject in that backup.
-    pub source: BackupSubject,
-    /// The node that the user has chosen.
-    pub node: Option<NodeId>,
-    pub cause: RestoreCause,
-    pub failure: Option<BackupFailure>,
-    /// See [`crate::DataTimes`].
-    pub data_time: Option<Timestamp>,
-    /// The node that has all the data, while the restore waits for those of other members.
-    pub fetched_on: Option<NodeId>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestoreCause {
-    /// The restore ends with its first failure, so that it cannot replace data at an unexpected time.
-    Request,
-    /// The restore is repeated until it succeeds.
-    LostHost,
-    /// Like `LostHost`, and the whole namespace waits until it succeeds or is cancelled.
-    LostCluster,
-    /// Like `Request`, but replicas wait, and the node gives up the present data first.
-    InPlace,
-    /// The cluster has ordered it after `recoverAfter`. It is repeated until it succeeds, or the lost node returns.
-    Unattended,
-}
-
-impl PendingRestore {
-    pub fn is_active(&self) -> bool {
-        match self.cause {
-            RestoreCause::LostHost | RestoreCause::LostCluster | RestoreCause::Unattended => true,
-            RestoreCause::Request | RestoreCause::InPlace => self.failure.is_none(),
-        }
-    }
-
-    /// Whether the restore has ended so long ago that no node keeps what it has fetched.
-    pub fn is_past(&self, now: Timestamp) -> bool {
-        let is_old = |failure: &BackupFailure| now.since(failure.at) >= crate::Volume::KEPT_FOR;
-        !self.is_active() && self.failure.as_ref().is_some_and(is_old)
-    }
-
-    /// Returns the id of a restore that writes this copy on its node.
-    pub fn id_for(copy: crate::VolumeCopy) -> u64 {
-        copy.id.0 ^ copy.node.0
-    }
-
-    /// Returns the copy that a node writes. Each attempt on that node continues the last one.
-    pub fn copy_on(&self, node: NodeId) -> CopyId {
-        CopyId(self.id ^ node.0)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failed_restore_is_past_after_a_day_unless_it_is_repeated() {
-        let failure = Some(BackupFailure { reason: "no space".to_owned(), at: Timestamp(5), count: 1 });
-        let failed = PendingRestore {
-            id: 1,
-            backup: "ab".to_owned(),
-            source: BackupSubject::State,
-            node: None,
-            cause: RestoreCause::Request,
-            failure,
-            data_time: None,
-            fetched_on: None,
-        };
-        let next_day = Timestamp(5) + crate::Volume::KEPT_FOR;
-        assert!(failed.is_past(next_day) && !failed.is_past(Timestamp(next_day.0 - 1)));
-        assert!(!PendingRestore { cause: RestoreCause::LostHost, ..failed }.is_past(next_day));
+impl BackupFailure {
+    /// Returns the failure that follows the last one in a row, if there is one.
+    pub fn after(last: Option<&BackupFailure>, reason: String, at: TimeOfDay) -> BackupFailure {
+        BackupFailure { reason, at, count: last.map_or(1, |last| last.count.saturating_add(1)) }
     }
 }

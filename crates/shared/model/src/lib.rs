@@ -63,6 +63,7 @@ mod repairs;
 pub mod replica;
 mod replication;
 pub mod reserved_ports;
+mod restore;
 mod restriction;
 pub mod revision;
 pub mod rollout;
@@ -95,7 +96,7 @@ pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
 pub use backup::{
     BackupDestination, BackupDetails, BackupFailure, BackupPolicy, BackupRecord, BackupStorage,
-    BackupSubject, BackupSubjectError, Lineage, PendingRestore, RestoreCause, Retention, StoredBackup,
+    BackupSubject, BackupSubjectError, Lineage, Retention, StoredBackup,
 };
 pub use certificate::{
     Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
@@ -162,7 +163,7 @@ pub use pushed_image::{
     CLUSTER_REGISTRY, DEMO_IMAGES, DEMO_PROGRAM, DEMO_REPOSITORY, PushedImage, PushedName, PushedNameError,
     PushedReference,
 };
-pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
+pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, TimeOfDay, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use release::{
@@ -172,6 +173,7 @@ pub use release::{
 pub use repairs::{Repairs, RestartUnhealthy};
 pub use replica::{Desired, Replica, StopReason};
 pub use replication::Replication;
+pub use restore::{PendingRestore, RestoreCause, RestorePhase};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
 pub use rollout::{AwaitedRun, PauseCause, Rollout, RolloutPhase};

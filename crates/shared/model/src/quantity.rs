@@ -9,6 +9,11 @@ use std::{
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
+/// A reading of a host's wall clock, in a record that also has times of the cluster. The two can differ by hours
+/// (`manager/src/clock.rs`), so they must not be compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TimeOfDay(pub Timestamp);
+
 /// A duration in milliseconds.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);

@@ -68,7 +68,11 @@ table::conversions! {
         bytes: same,
         details: unless_default,
     }
-    BackupFailure as v1::BackupFailure { reason: same, at as at_unix_ms: newtype(Timestamp), count: same }
+    BackupFailure as v1::BackupFailure {
+        reason: same,
+        at as at_unix_ms: with(|at| at.0.0, |ms| model::TimeOfDay(Timestamp(ms))),
+        count: same,
+    }
     PendingRestore as v1::PendingRestore {
         id: same,
         backup: same,

@@ -15,7 +15,7 @@ use model::{
     RevisionNumber, Route, RunningReplica, Service, ServiceKey, StopReason, Timestamp, VolumeCopy,
 };
 
-use super::{Changes, Outcome};
+use super::{Changes, Outcome, restores::RestoreEnd};
 use crate::State;
 
 impl State {
@@ -37,8 +37,7 @@ impl State {
         after.unchecked = self.nodes.keys().copied().collect();
         after.generations = self.services.values().map(|it| (it.key.clone(), it.generation)).collect();
         for subject in self.backups.records.clone().keys() {
-            // It may have succeeded, and must not replace the data again.
-            self.cancel_restore(subject, "the cluster's state was restored", self.latest());
+            self.end_restore(subject, RestoreEnd::StateRestored, self.latest());
         }
     }
 

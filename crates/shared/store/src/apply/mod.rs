@@ -13,6 +13,7 @@ mod namespace_contents;
 mod namespaces;
 mod node;
 mod recoveries;
+mod restores;
 mod routing;
 mod runs;
 mod stages;

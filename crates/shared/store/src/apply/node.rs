@@ -38,7 +38,7 @@ impl State {
         let mut changes = self.changes_on_node(id);
         if has_returned {
             self.keep_copies_on(id, at);
-            changes.merge(self.cancel_unattended(id));
+            changes.merge(self.cancel_unattended(id, at));
         }
         Ok((Outcome::Done, changes))
     }

@@ -7,7 +7,7 @@ use model::{
     schedule::utc,
 };
 
-use super::Changes;
+use super::{Changes, restores::RestoreEnd};
 use crate::State;
 
 /// The failed attempts of one restore for which the other volumes of a project wait. They take over a minute.
@@ -22,8 +22,11 @@ impl State {
         for key in Vec::from_iter(fetched.filter_map(|(subject, _)| subject.volume().cloned())) {
             let all = self.restores_of_group(&key);
             if all.values().any(|restore| !restore.is_active()) {
-                let reason = "the restore of another member has not succeeded";
-                self.cancel_restore(&BackupSubject::Volume(key), reason, at);
+                changes.merge(self.end_restore(
+                    &BackupSubject::Volume(key),
+                    RestoreEnd::OtherMemberFailed,
+                    at,
+                ));
                 continue;
             }
             let copy = |(key, restore): (&VolumeKey, &PendingRestore)| {
@@ -36,7 +39,11 @@ impl State {
             changes.merge(self.restart_group(&filled, None, at));
             changes.merge(self.discard_unused(&given_up));
             for (key, copy) in filled {
-                self.close_restore(BackupSubject::Volume(key), copy.node, at);
+                changes.merge(self.end_restore(
+                    &BackupSubject::Volume(key),
+                    RestoreEnd::Succeeded(copy.node),
+                    at,
+                ));
             }
         }
         changes
@@ -82,7 +89,11 @@ impl State {
                     let change = format!("is lost: volume {key} fails over to {}", self.node_name(copy.node));
                     self.record_node_change(lost, change, at);
                 }
-                self.close_restore(BackupSubject::Volume(key), copy.node, at);
+                changes.merge(self.end_restore(
+                    &BackupSubject::Volume(key),
+                    RestoreEnd::Succeeded(copy.node),
+                    at,
+                ));
             }
         }
         changes
@@ -192,7 +203,7 @@ impl State {
     }
 
     /// Takes back the restores that the cluster has ordered for the volumes of a node that has returned.
-    pub(super) fn cancel_unattended(&mut self, node: NodeId) -> Changes {
+    pub(super) fn cancel_unattended(&mut self, node: NodeId, at: Timestamp) -> Changes {
         let mut changes = Changes::default();
         let is_there = |subject: &BackupSubject| {
             subject.volume().and_then(|key| self.volumes.get(key)).is_some_and(|it| it.current.node == node)
@@ -201,9 +212,8 @@ impl State {
             .backups
             .restores()
             .filter(|(subject, it)| it.cause == RestoreCause::Unattended && is_there(subject));
-        for (subject, restore) in Vec::from_iter(all.map(|(subject, it)| (subject.clone(), it.clone()))) {
-            changes.merge(self.discard_fetched(&subject, Some(restore)));
-            self.backups.record_mut(subject).restore = None;
+        for subject in Vec::from_iter(all.map(|(subject, _)| subject.clone())) {
+            changes.merge(self.end_restore(&subject, RestoreEnd::NodeReturned, at));
         }
         changes
     }

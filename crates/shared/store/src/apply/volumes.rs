@@ -8,7 +8,7 @@ use model::{
     VolumeGeneration, VolumeKey,
 };
 
-use super::{Changes, Outcome, Rejected};
+use super::{Changes, Outcome, Rejected, restores::RestoreEnd};
 use crate::{State, VolumeChange};
 
 impl State {
@@ -151,11 +151,7 @@ impl State {
     /// it does not exist.
     pub(super) fn set_current(&mut self, key: VolumeKey, copy: VolumeCopy, at: Timestamp) -> Changes {
         self.volumes.expiring.remove(&copy.id);
-        let subject = BackupSubject::Volume(key.clone());
-        let restore = self.backups.restore(&subject).filter(|_| self.level >= FeatureLevel::PROJECT_FAILOVER);
-        let overtaken = restore.filter(|it| it.copy_on(copy.node) != copy.id).cloned();
-        let changes = self.discard_fetched(&subject, overtaken);
-        self.cancel_restore(&subject, "the volume has changed to another copy meanwhile", at);
+        let changes = self.end_restore(&BackupSubject::Volume(key.clone()), RestoreEnd::Overtaken(copy), at);
         self.pass_data_time(&key, copy.id, at);
         let before = self.volumes.get(&key).map_or(0, |volume| volume.generation.0);
         let generation = match self.level >= FeatureLevel::COPY_REPORTS {
@@ -315,9 +311,7 @@ impl State {
         let Some(volume) = self.volumes.get(key).cloned() else { return Changes::default() };
         let mut changes = self.drop_transfers_of(key, "the volume was deleted", at);
         let subject = BackupSubject::Volume(key.clone());
-        if self.level >= FeatureLevel::PROJECT_FAILOVER {
-            changes.merge(self.discard_fetched(&subject, self.backups.restore(&subject).cloned()));
-        }
+        changes.merge(self.end_restore(&subject, RestoreEnd::VolumeDeleted, at));
         self.demote_slot(key);
         self.volumes.all.remove(key);
         self.update_written(key);

@@ -94,7 +94,7 @@ impl Control {
         let restore = record
             .restore
             .as_ref()
-            .filter(|it| lacks_data || !it.is_past(now.wall.min(now.cluster)))
+            .filter(|it| lacks_data || !it.is_past(model::TimeOfDay(now.wall.min(now.cluster))))
             .map(|it| Activity { is_pending: it.is_active(), failure: reason(&it.failure), progress });
         let transfer = subject.volume().and_then(|key| state.volumes().transfer_of(key));
         let switch = transfer.filter(|it| it.purpose == TransferPurpose::Restore).map(|it| match &it.phase {
