@@ -14,7 +14,7 @@ use crate::error::{Error, refusal_of};
 use crate::objects::{Objects, key};
 use crate::storage::Storage;
 
-/// The size of the blobs of a file. Fixed sizes suit databases, and restic restores holes only from this size.
+/// The size of the chunks of a file, and of its largest blobs. Fixed sizes suit databases, and restic restores holes only from this size.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 const MAX_PROCESSORS: usize = 4;
 

@@ -69,14 +69,12 @@ impl Backend {
         Ok(self.memory.held.lock()[before..].to_vec())
     }
 
-    /// Fetches a range of a pack for the next reads of this thread.
-    pub(crate) fn prefetch(&self, pack: Id, range: Range<u32>) -> Result<(), Error> {
-        let fetched = (pack, range.start, self.fetch(FileType::Pack, &pack, Some(range))?);
-        self.memory.prefetched.lock().insert(thread::current().id(), fetched);
-        Ok(())
+    /// Keeps a fetched range of a pack for the next reads of this thread.
+    pub(crate) fn offer(&self, pack: Id, offset: u32, content: Bytes) {
+        self.memory.prefetched.lock().insert(thread::current().id(), (pack, offset, content));
     }
 
-    fn fetch(&self, kind: FileType, id: &Id, range: Option<Range<u32>>) -> Result<Bytes, Error> {
+    pub(crate) fn fetch(&self, kind: FileType, id: &Id, range: Option<Range<u32>>) -> Result<Bytes, Error> {
         let key = key(kind, id);
         let content = match self.objects.get(&key, range.clone())? {
             None if kind == FileType::Pack => self.objects.get(&format!("{QUARANTINE}{key}"), range)?,

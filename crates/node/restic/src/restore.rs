@@ -4,6 +4,8 @@
 //!
 //! A restore continues an interrupted one without any record of it: a chunk of the target that has the right hash stays.
 
+mod spool;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
@@ -22,6 +24,7 @@ use crate::node::to_entry;
 use crate::objects::{Listing, QUARANTINE, hash};
 use crate::progress::Observer;
 use crate::snapshot::{children, find, walk};
+use spool::Spool;
 
 const PAGE_BYTES: usize = 4096;
 /// One request fetches blobs that start in the same section of a pack.
@@ -44,7 +47,9 @@ impl Repository {
         let mut copying = Copying::new(directory)?;
         let only = relative(only)?;
         self.run(|| {
-            copying.pass(&self.stored(snapshot, path, &only, directory)?, Writers::Stopped)?;
+            let mut stored = self.stored(snapshot, path, &only, directory)?;
+            stored.spool = Spool::fill(&stored, directory)?;
+            copying.pass(&stored, Writers::Stopped)?;
             self.objects().progress.expect(0);
             Ok(())
         })
@@ -73,7 +78,7 @@ impl Repository {
             self.read_trees(snapshot, |index, root| list(index, root, path, only))?;
         self.objects().progress.expect(entries.iter().map(|entry| entry.version.size).sum());
         let target = LocalVolume::open(target)?;
-        Ok(Stored { repository: self, index, entries: Mutex::new(entries), contents, target })
+        Ok(Stored { repository: self, index, entries: Mutex::new(entries), contents, target, spool: None })
     }
 
     /// Describes the entries directly in the folder `only` below `path`, or the file `only`.
@@ -166,6 +171,7 @@ struct Stored<'a> {
     entries: Mutex<Vec<Entry>>,
     contents: Contents,
     target: LocalVolume,
+    spool: Option<Spool>,
 }
 
 /// A blob that a request needs.
@@ -200,14 +206,18 @@ impl Stored<'_> {
                     kept_until = in_file.end;
                     continue;
                 }
-                let entry = self.index.get_index_entry(&id)?;
-                let in_pack = entry.location.offset..entry.location.offset + entry.location.length;
-                needed.push(Needed { id, pack: *entry.pack, in_pack, wanted, in_file });
+                needed.push(self.needed(id, wanted, in_file)?);
             }
             erase(kept_until..offset + length);
         }
         needed.sort_by_key(|blob| (blob.pack, blob.in_pack.start));
         Ok((needed, holes))
+    }
+
+    fn needed(&self, id: DataId, wanted: usize, in_file: Range<u64>) -> Result<Needed, Error> {
+        let entry = self.index.get_index_entry(&id)?;
+        let in_pack = entry.location.offset..entry.location.offset + entry.location.length;
+        Ok(Needed { id, pack: *entry.pack, in_pack, wanted, in_file })
     }
 
     /// Returns the wanted part of a blob, without pages of zeros.
@@ -239,6 +249,12 @@ impl Stored<'_> {
     }
 }
 
+/// Whether one request fetches two blobs that follow each other in the order of the packs.
+fn are_close(one: &Needed, next: &Needed) -> bool {
+    let section = |blob: &Needed| (blob.pack, blob.in_pack.start / SECTION_BYTES);
+    section(one) == section(next) && next.in_pack.start <= one.in_pack.end + MAX_GAP_BYTES
+}
+
 fn has_blob(file: &File, range: &Range<u64>, id: DataId) -> bool {
     let mut data = vec![0; (range.end - range.start) as usize];
     read_block(file, &mut data, range.start).is_ok() && hash(&data) == *id
@@ -258,18 +274,26 @@ impl Source for Stored<'_> {
         wanted: &[Wanted],
         receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), volumes::Error>,
     ) -> Result<(), volumes::Error> {
-        let section = |blob: &Needed| (blob.pack, blob.in_pack.start / SECTION_BYTES);
-        let are_close = |a: &Needed, b: &Needed| {
-            section(a) == section(b) && b.in_pack.start <= a.in_pack.end + MAX_GAP_BYTES
-        };
         let (needed, holes) = self.locate(wanted).map_err(volumes::Error::source)?;
         receive(holes)?;
-        for blobs in needed.chunk_by(are_close) {
-            let range = blobs[0].in_pack.start..blobs[blobs.len() - 1].in_pack.end;
-            self.repository.backend.prefetch(blobs[0].pack, range).map_err(volumes::Error::source)?;
-            for blob in blobs {
-                receive(self.pieces(blob, &wanted[blob.wanted]).map_err(volumes::Error::source)?)?;
+        let mut send =
+            |blob: &Needed| receive(self.pieces(blob, &wanted[blob.wanted]).map_err(volumes::Error::source)?);
+        let (backend, mut remote) = (&self.repository.backend, Vec::new());
+        for blob in needed {
+            match self.spool.as_ref().and_then(|spool| spool.get(blob.id)) {
+                Some(content) => {
+                    backend.offer(blob.pack, blob.in_pack.start, content);
+                    send(&blob)?;
+                }
+                None => remote.push(blob),
             }
+        }
+        for blobs in remote.chunk_by(are_close) {
+            let (first, last) = (&blobs[0], &blobs[blobs.len() - 1]);
+            let fetched =
+                backend.fetch(FileType::Pack, &first.pack, Some(first.in_pack.start..last.in_pack.end));
+            backend.offer(first.pack, first.in_pack.start, fetched.map_err(volumes::Error::source)?);
+            blobs.iter().try_for_each(&mut send)?;
         }
         self.repository.objects().progress.advance(wanted.iter().map(|range| range.length).sum());
         Ok(())

@@ -10,11 +10,14 @@
 //! If the first pass reads no file and yields the trees of a parent, no entry has changed between that parent and the
 //! beginning of the pass. The snapshot then has this moment, and the steps 2 and 3 are left out.
 //!
-//! Unsettled files need 1 MiB of memory per GiB. Start at [`Repository::save`], then read `live`.
+//! A chunk is stored as one blob, or as small blocks (see `cut`).
+//!
+//! Unsettled files need up to 3 MiB of memory per GiB. Start at [`Repository::save`], then read `live`.
 
 mod live;
 
 mod chunk;
+mod cut;
 mod pass;
 mod staging;
 
@@ -141,7 +144,7 @@ impl Repository {
         saving.each(Live::upload)?;
         let mut file = saving.describe()?;
         saving.packer.flush()?;
-        file.summary.get_or_insert_default().data_added_packed = saving.packer.uploaded_bytes();
+        file.summary.get_or_insert_default().data_added_packed = saving.packer.added_bytes();
         Ok(file)
     }
 

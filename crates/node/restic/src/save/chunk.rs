@@ -1,9 +1,10 @@
-//! One chunk of a file as it was last read: a blob of the repository, and the staged blocks that differ from it.
+//! One chunk of a file as it was last read: blobs of the repository, and the staged blocks that differ from them.
 //!
 //! A database changes a few pages in nearly every chunk within seconds, so whole chunks would need too much room.
 
 use rustic_core::Id;
 
+use super::cut::Cut;
 use super::staging::Staging;
 use crate::access::CHUNK_BYTES;
 use crate::error::Error;
@@ -19,8 +20,9 @@ type Fingerprint = [u8; 16];
 #[derive(Default)]
 pub(super) struct Chunk {
     pub(super) length: usize,
-    /// The blob with the blocks that are not staged. Without one, they are zeros.
-    pub(super) base: Option<Id>,
+    pub(super) cut: Cut,
+    /// The blobs with the blocks that are not staged. Without any, those are zeros.
+    pub(super) base: Vec<Id>,
     /// Empty for settled files, which rarely change.
     pub(super) fingerprints: Vec<Fingerprint>,
     staged: Blocks,
@@ -33,17 +35,17 @@ pub(super) fn fingerprints(data: &[u8]) -> Vec<Fingerprint> {
 }
 
 impl Chunk {
-    pub(super) fn stored(id: Id, length: usize, fingerprints: Vec<Fingerprint>) -> Chunk {
-        Chunk { length, base: Some(id), fingerprints, ..Chunk::default() }
+    pub(super) fn unread(cut: Cut) -> Chunk {
+        Chunk { cut, ..Chunk::default() }
     }
 
-    pub(super) fn hole(length: usize) -> Chunk {
-        Chunk { length, ..Chunk::default() }
+    /// Replaces the content by that of some blobs.
+    pub(super) fn set_stored(&mut self, base: Vec<Id>, length: usize, fingerprints: Vec<Fingerprint>) {
+        *self = Chunk { length, base, fingerprints, ..Chunk::unread(self.cut) };
     }
 
-    /// Returns the blob that has exactly this content, if it is known.
-    pub(super) fn blob(&self) -> Option<Id> {
-        self.base.filter(|_| self.staged == 0)
+    pub(super) fn is_staged(&self) -> bool {
+        self.staged != 0
     }
 
     fn differences(&self, fingerprints: &[Fingerprint]) -> Blocks {

@@ -15,6 +15,7 @@ use volumes::{
 
 use super::Folder;
 use super::chunk::Chunk;
+use super::cut::{self, Cut};
 use super::packer::Packer;
 use super::pass::{self, Findings, Pass};
 use super::staging::Staging;
@@ -34,8 +35,8 @@ pub(super) struct Live<'a> {
     pub(super) folder: &'a Folder,
     original: LocalVolume,
     staging: Staging,
-    /// The blobs of the files that the parents have, by [`identity`].
-    inherited: HashMap<Id, Vec<DataId>>,
+    /// The last version and the blobs of each file that the parents have, by the hash of its path.
+    inherited: HashMap<Id, (Version, Vec<DataId>)>,
     listing: Vec<Entry>,
     /// The listed files with content that is not inherited.
     contents: BTreeMap<Vec<u8>, Content>,
@@ -77,8 +78,10 @@ impl<'a> Live<'a> {
             if let Some(blobs) = &node.content
                 && blobs.iter().all(|id| index.get_index_entry(id).is_ok())
             {
-                self.inherited
-                    .insert(identity(path.as_os_str().as_bytes(), node::version(node)), blobs.clone());
+                let (key, version) = (hash(path.as_os_str().as_bytes()), node::version(node));
+                if self.inherited.get(&key).is_none_or(|(known, _)| known.ctime <= version.ctime) {
+                    self.inherited.insert(key, (version, blobs.clone()));
+                }
                 // An unsettled file has a ctime that never matches. Only files with content get that mark.
                 let entry = node::to_entry(path, node).filter(|_| !blobs.is_empty());
                 self.listing.extend(entry.map(|entry| Entry { is_settled: true, ..entry }));
@@ -101,11 +104,18 @@ impl<'a> Live<'a> {
         };
         let mut earlier = std::mem::take(&mut self.contents);
         let mut outdated = Vec::new();
+        let block_bytes = cut::block_bytes(self.listing.iter().map(|entry| entry.allocated_bytes).sum());
         for entry in self.listing.iter().filter(|entry| entry.kind == Kind::File && entry.version.size > 0) {
-            if self.inherited.contains_key(&identity(&entry.path, entry.version)) {
+            let parent = self.inherited.get(&hash(&entry.path));
+            if parent.is_some_and(|(version, _)| *version == entry.version) {
                 continue;
             }
-            let mut content = earlier.remove(&entry.path).unwrap_or_default();
+            let mut content = earlier.remove(&entry.path).unwrap_or_else(|| {
+                let cuts = parent.into_iter().flat_map(|(version, blobs)| {
+                    Cut::of_file(&packer.index, blobs, version.inode == entry.version.inode, block_bytes)
+                });
+                Content { chunks: cuts.map(Chunk::unread).collect(), ..Content::default() }
+            });
             content.chunks.resize_with((entry.version.size as usize).div_ceil(CHUNK_BYTES), Chunk::default);
             if content.version == Some(entry.version) {
                 self.contents.insert(entry.path.clone(), content);
@@ -170,9 +180,12 @@ impl<'a> Live<'a> {
         self.contents.is_empty()
     }
 
-    /// Whether a chunk consists of a blob and of staged blocks.
+    /// Whether a chunk consists of blobs and of staged blocks.
     pub(super) fn has_staged_changes(&self) -> bool {
-        self.contents.values().flat_map(|content| &content.chunks).any(|chunk| chunk.base != chunk.blob())
+        self.contents
+            .values()
+            .flat_map(|content| &content.chunks)
+            .any(|chunk| chunk.is_staged() && !chunk.base.is_empty())
     }
 
     /// Uploads the chunks that were staged or cloned.
@@ -180,7 +193,9 @@ impl<'a> Live<'a> {
         let mut pending = Vec::new();
         for (path, Content { chunks, clone, .. }) in &mut self.contents {
             let clone = clone.as_ref();
-            let is_pending = |chunk: &Chunk| clone.is_some() || chunk.length > 0 && chunk.blob().is_none();
+            let is_pending = |chunk: &Chunk| {
+                clone.is_some() || chunk.length > 0 && (chunk.is_staged() || chunk.base.is_empty())
+            };
             let chunks = chunks.iter_mut().enumerate().filter(|(_, chunk)| is_pending(chunk));
             pending.extend(chunks.map(|(number, chunk)| (path, clone, number, chunk)));
         }
@@ -200,8 +215,7 @@ impl<'a> Live<'a> {
                     assemble(chunk, current, &self.staging, &packer.index)?
                 }
             };
-            *chunk = pass::upload(packer, &data)?;
-            Ok(())
+            pass::upload(packer, &data, chunk)
         })
     }
 
@@ -226,8 +240,14 @@ impl<'a> Live<'a> {
 
     fn blobs_of(&self, entry: &Entry) -> Vec<DataId> {
         match self.contents.get(&entry.path) {
-            Some(content) => content.chunks.iter().filter_map(|chunk| chunk.base.map(DataId::from)).collect(),
-            None => self.inherited.get(&identity(&entry.path, entry.version)).cloned().unwrap_or_default(),
+            Some(content) => {
+                content.chunks.iter().flat_map(|chunk| &chunk.base).map(|id| DataId::from(*id)).collect()
+            }
+            None => {
+                let same =
+                    self.inherited.get(&hash(&entry.path)).filter(|(version, _)| *version == entry.version);
+                same.map(|(_, blobs)| blobs.clone()).unwrap_or_default()
+            }
         }
     }
 
@@ -263,15 +283,10 @@ fn assemble(
     staging: &Staging,
     index: &Indexed,
 ) -> Result<Vec<u8>, Error> {
-    if let Some(data) = chunk.assemble(chunk.base.and_then(|_| current()).unwrap_or_default(), staging)? {
+    let unstaged = if chunk.base.is_empty() { None } else { current() };
+    if let Some(data) = chunk.assemble(unstaged.unwrap_or_default(), staging)? {
         return Ok(data);
     }
-    let base = chunk.base.and_then(|id| index.cat_blob(BlobType::Data, &id.to_hex()).ok());
-    chunk.assemble(base.unwrap_or_default().into(), staging)?.ok_or(Error::Incomplete)
-}
-
-/// Identifies one version of a file.
-fn identity(path: &[u8], Version { inode, size, ctime }: Version) -> Id {
-    let numbers = [inode, size, ctime.seconds as u64, ctime.nanoseconds.into()].map(u64::to_le_bytes);
-    hash(&[numbers.as_flattened(), path].concat())
+    let base = chunk.base.iter().flat_map(|id| index.cat_blob(BlobType::Data, &id.to_hex()));
+    chunk.assemble(Vec::from_iter(base).concat(), staging)?.ok_or(Error::Incomplete)
 }

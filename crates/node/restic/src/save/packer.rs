@@ -48,6 +48,8 @@ struct Pack {
 struct Uploads {
     bytes: u64,
     indexed_bytes: u64,
+    /// The size of the index files.
+    index_bytes: u64,
     unindexed_packs: Vec<Value>,
     unindexed_blobs: usize,
 }
@@ -78,6 +80,12 @@ impl<'a> Packer<'a> {
 
     pub(super) fn uploaded_bytes(&self) -> u64 {
         self.uploads.lock().bytes
+    }
+
+    /// Returns the size of the uploaded packs and index files.
+    pub(super) fn added_bytes(&self) -> u64 {
+        let uploads = self.uploads.lock();
+        uploads.bytes + uploads.index_bytes
     }
 
     /// Adds the blob with the hash `id`, unless the repository has it.
@@ -143,6 +151,7 @@ impl<'a> Packer<'a> {
         uploads.unindexed_blobs = 0;
         // The first byte tells a compressed file from JSON.
         let encoded = self.compress(&text).map_or(text, |compressed| [vec![2], compressed].concat());
+        uploads.index_bytes += encoded.len() as u64;
         self.put(FileType::Index, self.seal(&encoded)?).map(drop)
     }
 

@@ -6,7 +6,6 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rustic_core::repofile::BlobType;
 use rustix::fs::SeekFrom;
 use volumes::{Entry, LocalVolume, Source, Writers, read_block, version_of};
 
@@ -16,7 +15,6 @@ use super::staging::Staging;
 use crate::access::CHUNK_BYTES;
 use crate::error::Error;
 use crate::node::as_path;
-use crate::objects::hash;
 
 /// The share of the staging room up to which whole chunks are staged before the freeze.
 const CHUNKS_PERCENT: u64 = 25;
@@ -47,7 +45,7 @@ impl Pass<'_> {
         let begun = Instant::now();
         let Some(file) = self.original.file(&entry.path)? else {
             self.findings.lock().changed.insert(entry.path.clone());
-            *chunk = Chunk::default();
+            *chunk = Chunk::unread(chunk.cut);
             return Ok(());
         };
         let failed = |error| unreadable(&entry.path, &error);
@@ -57,9 +55,9 @@ impl Pass<'_> {
             self.findings.lock().changed.insert(entry.path.clone());
         }
         if data.is_empty() {
-            *chunk = Chunk::hole(if is_hole { CHUNK_BYTES } else { 0 });
+            chunk.set_stored(Vec::new(), if is_hole { CHUNK_BYTES } else { 0 }, Vec::new());
         } else if entry.is_settled && chunk.fingerprints.is_empty() {
-            *chunk = upload(self.packer, &data)?;
+            upload(self.packer, &data, chunk)?;
         } else {
             self.compare(&data, chunk, begun)?;
         }
@@ -77,11 +75,11 @@ impl Pass<'_> {
         if fingerprints == chunk.fingerprints {
             return Ok(());
         }
-        let first_id = chunk.fingerprints.is_empty().then(|| hash(data));
-        if !first_id.is_some_and(|id| self.packer.has(BlobType::Data, id)) {
+        let first = chunk.fingerprints.is_empty().then(|| chunk.cut.blobs(self.packer, data));
+        if !first.as_ref().is_some_and(|blobs| blobs.are_stored(self.packer)) {
             let growth = chunk.growth(data, &fingerprints);
             self.findings.lock().growth_bytes += growth;
-            let is_staged = match (self.writers, first_id) {
+            let is_staged = match (self.writers, &first) {
                 (Writers::Stopped, _) => true,
                 // The first pack shows before the freeze whether the destination has room.
                 (Writers::Running, Some(_)) => {
@@ -93,16 +91,15 @@ impl Pass<'_> {
                 return chunk.stage(data, fingerprints, self.staging);
             }
         }
-        let id = first_id.unwrap_or_else(|| hash(data));
-        *chunk = Chunk::stored(id, data.len(), fingerprints);
-        self.packer.add(BlobType::Data, id, data)
+        let blobs = first.unwrap_or_else(|| chunk.cut.blobs(self.packer, data));
+        chunk.set_stored(blobs.store(self.packer)?, data.len(), fingerprints);
+        Ok(())
     }
 }
 
-pub(super) fn upload(packer: &Packer<'_>, data: &[u8]) -> Result<Chunk, Error> {
-    let id = hash(data);
-    packer.add(BlobType::Data, id, data)?;
-    Ok(Chunk::stored(id, data.len(), Vec::new()))
+pub(super) fn upload(packer: &Packer<'_>, data: &[u8], chunk: &mut Chunk) -> Result<(), Error> {
+    chunk.set_stored(chunk.cut.blobs(packer, data).store(packer)?, data.len(), Vec::new());
+    Ok(())
 }
 
 /// Returns as much of a chunk as the file has.

@@ -343,3 +343,33 @@ fn changes_that_would_not_fit_fail_before_the_freeze() {
     });
     assert!(matches!(site.try_save(observer), Err(Error::NoRoom(_))));
 }
+
+#[test]
+fn pages_that_are_rewritten_in_place_cost_small_blocks_and_restic_restores_them() {
+    let site = Site::new();
+    site.random_file("table", "16M");
+    site.shell("truncate -s 24M table");
+    site.save();
+    let mut added = Vec::new();
+    for round in 0..3 {
+        // One page in each chunk with data, and a longer file.
+        site.shell(&format!(
+            "for page in $(seq {round} 64 2047); do dd if=/dev/urandom of=table bs=8k count=1 seek=$page conv=notrunc; done
+             echo more >>table"
+        ));
+        let saved = site.try_save(quiet()).unwrap();
+        site.assert_restores(&saved.id);
+        added.push(saved.added_bytes >> 20);
+    }
+    assert_eq!(added, [16, 0, 0]);
+
+    // A restore gives the file another inode, and keeps its hole.
+    let restored = site.restore(&site.save(), "").unwrap();
+    site.shell(&format!("mv {}/table .; [ $(du -m table | cut -f1) -le 17 ]", restored.display()));
+    let saved = site.try_save(quiet()).unwrap();
+    assert_eq!(saved.added_bytes >> 20, 0);
+    assert_eq!(site.check(), "");
+    site.restic("check --read-data");
+    site.restic(&format!("restore {}:{PATH} --target by-restic", saved.id));
+    site.shell("cmp table ../../by-restic/table");
+}
