@@ -9,11 +9,13 @@ use std::{
     io::{self, ErrorKind},
     ops::{Deref, DerefMut},
     path::{Path, PathBuf},
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use dial::{DialError, ServerEndpoint};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::ClusterId;
 use proto::{
     MAX_MESSAGE_BYTES,
@@ -146,6 +148,20 @@ impl Client {
         Client::over(RetryChannel { is_patient: true, ..self.channel.clone() })
     }
 
+    /// Asks all servers, because one without a leader may only be cut off. Returns whether one has a leader. This client and
+    /// its clones then continue with that one.
+    pub async fn switch_to_server_with_leader(&self) -> bool {
+        let ask = async |pool: ServerPool| {
+            let client = Client::over(RetryChannel { pool: pool.clone(), ..self.channel.clone() });
+            let seen = client.cluster().get_cluster(proto::v1::GetClusterRequest {}).await.ok()?;
+            seen.into_inner().leader.map(|_| pool)
+        };
+        let answers = FuturesUnordered::from_iter(self.channel.pool.with_each_other_server().map(ask));
+        let mut led = pin!(answers.filter_map(std::future::ready));
+        let found = tokio::time::timeout(SURVEY_TIMEOUT, led.next()).await.ok().flatten();
+        found.inspect(|pool| self.channel.pool.switch_to(pool)).is_some()
+    }
+
     pub fn cluster(&self) -> ClusterClient {
         let client = ClusterClient::new(self.channel.clone());
         client.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
@@ -207,6 +223,8 @@ pub async fn login_client(locator: &Locator, on_wait: OnWait) -> Result<LoginCli
     Ok(LoginClient::new(RetryChannel::new(pool, on_wait)))
 }
 
+/// The time for which the other servers are asked for a leader. Those without power never answer.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest time that a server takes from its start until it listens.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shorter wait on a host with no sign that a server was ever started there.

@@ -172,6 +172,12 @@ impl ServerPool {
         other
     }
 
+    /// Returns a pool of the same servers for each other one, which it prefers.
+    pub fn with_each_other_server(&self) -> impl Iterator<Item = ServerPool> {
+        let current = self.current_server();
+        (0..self.count()).filter(move |server| *server != current).map(|server| self.starting_at(server))
+    }
+
     fn starting_at(&self, first: usize) -> ServerPool {
         let connection =
             Connection { active: Mutex::new(Active { channel: None, first }), ..Connection::default() };

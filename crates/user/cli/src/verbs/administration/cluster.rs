@@ -41,7 +41,7 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
             say(format_args!("the server now encrypts with data key {key}"));
             Ok(Code::Done)
         }
-        Cluster::Status(format) => status(&mut client, global, &format.output).await,
+        Cluster::Status(format) => status(&connection, global, &format.output).await,
         Cluster::Members(options) => {
             let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
             options.print(members::list(&seen, &options)?)?;
@@ -75,11 +75,13 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn status(client: &mut ClusterClient, global: &Global, output: &Output) -> Result<Code, Failure> {
-    let began = Instant::now();
+async fn status(connection: &client::Client, global: &Global, output: &Output) -> Result<Code, Failure> {
+    let (began, mut client) = (Instant::now(), connection.cluster());
     let mut seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
     while seen.server.is_some() && seen.leader.is_none() && began.elapsed() < ELECTION_TIMEOUT {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        if !connection.switch_to_server_with_leader().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
     }
     if seen.leader.is_some() && seen.leader != seen.server {

@@ -40,7 +40,7 @@ fn voters(cluster: &Cluster) -> String {
         None if cluster.leader.is_none() => {
             format!(
                 "{total}; no quorum here: this server is cut off, or fewer than {majority} work. If the others \
-                 are lost for good, see `wharf cluster recover --help`"
+                 have no leader either, and most are lost for good, see `wharf cluster recover --help`"
             )
         }
         None => format!("{total}; quorum is {majority}; the leader did not report which are reachable"),
