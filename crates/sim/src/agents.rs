@@ -39,6 +39,8 @@ pub(crate) struct Node {
     pub(crate) without_agent_until: Timestamp,
     /// Set if the host is off for good: the time from which users ask to remove the node.
     pub(crate) removed_from: Option<Timestamp>,
+    /// The last time in which the disk of its volumes has failed.
+    pub(crate) disk_failure: Option<std::ops::Range<Timestamp>>,
     pub(crate) wall: HostClock,
     /// The clock that agents use, which continues until the host reboots.
     pub(crate) clock: HostClock,
@@ -108,6 +110,7 @@ impl Node {
             unreachable_until: Timestamp(0),
             without_agent_until: Timestamp(0),
             removed_from: None,
+            disk_failure: None,
             wall: plan.clock,
             clock: plan.clock,
         }

@@ -123,6 +123,8 @@ pub enum Bug {
     ForgetUpload,
     /// `recoverAfter` does not reach the server.
     ForgetRecovery,
+    /// An agent does not report that its disk has failed.
+    HideFailedDisk,
     /// Nodes do not learn of `onPartition: stop`.
     IgnoreFence,
     /// Critical problems are not shown.
@@ -152,7 +154,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 73] = [
+    pub const ALL: [Bug; 74] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -213,6 +215,7 @@ impl Bug {
         Bug::ForgetAtomic,
         Bug::ForgetUpload,
         Bug::ForgetRecovery,
+        Bug::HideFailedDisk,
         Bug::IgnoreFence,
         Bug::HideProblems,
         Bug::KeepProblems,

@@ -23,6 +23,7 @@
 //! - [`repairs`]: no repair takes a working replica, or repeats without end.
 //! - [`primary`]: updates stop the primary of a database last, and clients reach at most one, the last elected.
 //! - [`recoveries`]: a database leaves a lost host without a person, but not too early.
+//! - [`failovers`]: a project with `failover` writes again, or a problem says why not.
 //! - [`convergence`]: after the last fault, the cluster converges to the desired state in bounded time.
 //!
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
@@ -33,6 +34,7 @@ pub(crate) mod agreement;
 mod availability;
 pub(crate) mod convergence;
 pub(crate) mod effects;
+pub(crate) mod failovers;
 mod global;
 pub(crate) mod history;
 pub(crate) mod logs;

@@ -59,7 +59,8 @@ impl World {
         beats.last += 1;
         beats.sent.push((beats.last, now));
         let (number, interval) = (beats.last, beats.interval);
-        self.send_to_server(session, AgentMessage::Heartbeat { number });
+        let usage = self.disk_report(node);
+        self.send_to_server(session, AgentMessage::Heartbeat { number, usage });
         self.cx.after(interval, SimEvent::AgentBeats { node, incarnation, session });
     }
 

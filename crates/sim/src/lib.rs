@@ -47,7 +47,9 @@ pub use bug::Bug;
 pub use check::effects::REQUEST_KINDS;
 pub use exemption::Exemption;
 pub use outcome::{Outcome, Violation};
-pub use plan::{has_further_workloads, has_host_losses, has_shared_volumes, has_stages, is_of_team};
+pub use plan::{
+    has_further_workloads, has_host_losses, has_shared_volumes, has_stages, has_unclean_losses, is_of_team,
+};
 pub use shrink::{Shrunk, shrink};
 
 use crate::{plan::Plan, world::World};

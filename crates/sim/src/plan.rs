@@ -25,8 +25,8 @@ use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, 
 pub(crate) use access::admin_client;
 pub(crate) use administration::ci_binding;
 pub(crate) use data::first_volume;
-pub use losses::has_host_losses;
 pub(crate) use losses::{Absence, Holder};
+pub use losses::{has_host_losses, has_unclean_losses};
 pub(crate) use manifest::{PORT, ServiceDraft, images, key, name};
 pub(crate) use members::DATABASE;
 pub(crate) use request::{MembershipRequest, NodeAction, UserRequest, VolumeAction};

@@ -183,7 +183,7 @@ impl World {
                 }
                 Event::SessionProxy { session, report }
             }
-            AgentMessage::Heartbeat { number } => Event::SessionHeartbeat { session, number, usage: None },
+            AgentMessage::Heartbeat { number, usage } => Event::SessionHeartbeat { session, number, usage },
         };
         self.server_receives(server, event);
     }

@@ -112,6 +112,11 @@ impl Volumes {
         self.replaced.contains(volume)
     }
 
+    /// Returns when the last process with a copy has ended. `None` while one runs.
+    pub(crate) fn last_write(&self, id: CopyId) -> Option<Timestamp> {
+        self.copies.get(&id)?.used_at.filter(|_| !self.is_used(id))
+    }
+
     fn is_used(&self, id: CopyId) -> bool {
         self.users.values().flatten().any(|(_, used)| *used == id)
     }
@@ -240,7 +245,9 @@ impl World {
     /// Ends all writers of a host that reboots.
     pub(crate) fn volumes_reboot(&mut self, node: usize) {
         let running: Vec<ContainerId> = self.nodes[node].host.running().map(|(id, _)| id.clone()).collect();
-        running.iter().for_each(|id| drop(self.volumes.users.remove(id)));
+        for (_, copy) in running.iter().filter_map(|id| self.volumes.users.remove(id)).flatten() {
+            self.volumes.copies.entry(copy).and_modify(|directory| directory.used_at = Some(self.cx.now));
+        }
         if self.cx.has(Bug::UnmountedVolumes) {
             self.volumes.copies.retain(|_, directory| directory.node != node);
         }

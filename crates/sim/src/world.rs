@@ -83,7 +83,7 @@ pub(crate) enum SimEvent {
 pub(crate) enum AgentMessage {
     Hello(Hello),
     Report(Report),
-    Heartbeat { number: u64 },
+    Heartbeat { number: u64, usage: Option<model::Usage> },
     DirectoryApplied { version: u64 },
     Volumes(VolumeReport),
     Proxy(ProxyReport),
@@ -161,6 +161,7 @@ pub(crate) struct World {
     pub(crate) primary: Primary,
     pub(crate) promises: Promises,
     pub(crate) losses: NodeLosses,
+    pub(crate) failovers: crate::check::failovers::Failovers,
     /// The node that stays away until the database has left it.
     pub(crate) awaited_node: Option<usize>,
     pub(crate) attempts: Attempts,
@@ -226,6 +227,7 @@ impl World {
             promises: Promises::default(),
             awaited_node: None,
             losses: NodeLosses::default(),
+            failovers: Default::default(),
             attempts: Attempts::default(),
             schedules: Schedules::default(),
             scripts: ScriptStarts::default(),

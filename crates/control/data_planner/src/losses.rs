@@ -1,20 +1,41 @@
-//! Decides when and how the volumes on a lost node are replaced without a person. Start at [`due_at`] and [`remedy`].
+//! Decides when and how the volumes on a lost node are replaced without a person. Start at [`prospect`].
 //!
-//! A member begins empty on another node, which loses nothing while all others are ready. Any other service returns to its
-//! last backup, which loses writes. So it has to ask for that, and its replica must have stopped at the end of its lease.
-//! With `failover`, the backup must also be recent.
+//! A volume is lost if its node is down, or if its disk has failed. A member begins empty on another node, which loses
+//! nothing while all others are ready. Any other service returns to its last backup, which loses writes. So it has to ask
+//! for that, and its replica must have ended: by the report of its node, or at the end of its lease. With `failover`, the
+//! backup must also be recent.
 
 use model::{
-    BackupSubject, Failover, Millis, Node, NodeId, Replica, Scheduling, ServiceKey, Slot, Timestamp, Volume,
-    VolumeKey, waiting::roughly,
+    BackupFailure, BackupRecord, BackupSubject, Disk, Failover, FeatureLevel, Millis, Name, Node, NodeId,
+    Reboot, Replica, RestorePhase, Scheduling, ServiceKey, Slot, Timestamp, Volume, VolumeKey,
+    waiting::roughly,
 };
-use store::ReportedCopies;
+use store::{ReportedCopies, State};
 
 use crate::{
     Now, Recovery,
     members::{has_joined, ready_members, ready_primary},
     restore_nodes::lacks_room,
 };
+
+/// The answer to the loss of a volume. The leader acts on it, and `wharf status` and `wharf host loss` show it.
+#[derive(Clone, Debug)]
+pub enum Prospect<'a> {
+    /// The volume works. A loss at this moment would have this result.
+    Intact(Result<Remedy<'a>, Obstacle>),
+    /// The volume is lost, and is replaced at this time unless it returns.
+    Waiting(Timestamp),
+    /// These replicas on a failed disk have to end first.
+    Stopping(Vec<&'a Replica>),
+    Due(Remedy<'a>),
+    /// Contains the failure of the last attempt.
+    Restoring(Option<&'a BackupFailure>),
+    /// The volume is lost, and waits for its node or for a person. `is_due`: its waiting time is over.
+    Blocked {
+        obstacle: Obstacle,
+        is_due: bool,
+    },
+}
 
 #[derive(Clone, Debug)]
 pub enum Remedy<'a> {
@@ -44,6 +65,10 @@ pub enum Obstacle {
     Changing(VolumeKey),
     #[error("no other node can take it: {0}")]
     NoNode(String),
+    #[error(
+        "node {0} is drained, which wharf takes for work on its host; `wharf node uncordon {0}` ends that wait"
+    )]
+    Drained(Name),
     #[error("{0} has no backup")]
     NoBackup(VolumeKey),
     #[error("the last backup of {volume} lacks the writes of {}, and `maxBackupAge` allows {limit}", roughly(*.age))]
@@ -62,41 +87,118 @@ pub enum Obstacle {
     Cancelled(VolumeKey),
 }
 
-/// Returns the time from which a volume is replaced. `None` if its node is up, or if its users wait for that node.
-pub fn due_at(cluster: ReportedCopies<'_>, volume: &Volume) -> Option<Timestamp> {
-    let (state, node) = (cluster.state, volume.current.node);
-    let is_drained = |node: &Node| match (&node.scheduling, node.down_since) {
-        // Users also drain a host because it is silent, and then want its services to run elsewhere.
-        (Scheduling::Draining { since, .. }, Some(down)) if state.failover_of(&volume.key).is_some() => {
-            *since + state.settings().node_lost_after < down
-        }
-        (Scheduling::Draining { .. }, _) => true,
-        (Scheduling::Open | Scheduling::Cordoned { .. }, _) => false,
+/// Returns `None` for a volume whose users have not asked for a replacement.
+pub fn prospect<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Option<Prospect<'a>> {
+    let state = cluster.state;
+    let after = waiting_time(cluster, volume)?;
+    let node = state.node(volume.current.node);
+    let is_lost = node.is_none_or(|node| node.lost_since().is_some());
+    if let Some(restore) =
+        state.backups().restore(&BackupSubject::Volume(volume.key.clone())).filter(|_| is_lost)
+    {
+        let failure =
+            if let RestorePhase::Retrying(failure) = restore.phase() { Some(failure) } else { None };
+        return Some(Prospect::Restoring(failure));
+    }
+    let remedy = || {
+        node.map_or(Ok(()), |node| check_not_awaited(cluster, volume, node, now))?;
+        remedy(cluster, volume, now)
     };
-    let down_since = match state.node(node) {
-        // Somebody is working on this host, and has not chosen to lose writes for that.
-        Some(known) if is_drained(known) && state.membership(&volume.key).is_none() => return None,
-        Some(known) => Some(known.down_since?),
-        None => None,
+    // A restore that is due is ordered also without a node for it, because its attempts wait for one.
+    let forecast = || remedy().and_then(|remedy| other_node(cluster, volume).map(|_| remedy));
+    if !is_lost {
+        return Some(Prospect::Intact(forecast()));
+    }
+    let stated = state.failover_of(&volume.key).map(|failover| failover.after).unwrap_or_default();
+    let (silence_ends, failure_ends) = match node {
+        // The removal of a node confirms that nothing runs there.
+        None => (Some(Timestamp(0)), None),
+        Some(node) => (
+            end_of_silence(cluster, volume, node, after),
+            node.volumes_fail_since()
+                .map(|since| (since + state.settings().node_lost_after + after).max(since + stated)),
+        ),
     };
+    let has_come = |end: Option<Timestamp>| end.is_some_and(|end| end <= now.cluster);
+    let users = cluster.users(&state.volume_group([&volume.key]).volumes);
+    // Only a node that answers can confirm the end of its replicas.
+    let failure_ends = failure_ends.filter(|_| users.is_empty() || silence_ends.is_none());
+    // An agent that cannot record the order to stop ends instead, and only then does its lease begin to run out.
+    let agent_ends = node.and_then(|node| node.disk_failure).filter(|failure| failure.disk == Disk::Both);
+    let agent_ends = agent_ends.map(|failure| failure.since + state.settings().node_lost_after);
+    let is_stoppable = silence_ends.is_none() && !users.is_empty() && state.membership(&volume.key).is_none();
+    let next = if has_come(silence_ends) || has_come(failure_ends) && users.is_empty() {
+        remedy().map(Prospect::Due)
+    } else if has_come(failure_ends) || is_stoppable && has_come(agent_ends) {
+        forecast().map(|remedy| match state.membership(&volume.key) {
+            // A member stops because its copy is replaced.
+            Some(_) => Prospect::Due(remedy),
+            None => Prospect::Stopping(users),
+        })
+    } else {
+        // A node that has just returned is still down in the state.
+        let end = silence_ends.into_iter().chain(failure_ends).min()?;
+        forecast().map(|_| Prospect::Waiting(end))
+    };
+    let is_due = has_come(silence_ends) || has_come(failure_ends);
+    Some(next.unwrap_or_else(|obstacle| Prospect::Blocked { obstacle, is_due }))
+}
+
+/// Returns for how long the node of a volume is down before the volume is replaced.
+pub fn waiting_time(ReportedCopies { state, .. }: ReportedCopies<'_>, volume: &Volume) -> Option<Millis> {
     state.slot_users(&volume.key).next()?;
-    let group = state.volume_group([&volume.key]);
-    let after = group.users.iter().filter_map(|it| state.recover_after(it.service)).max()?;
-    // The removal of a node confirms that nothing runs there.
-    let Some(down_since) = down_since else { return Some(Timestamp(0)) };
+    state.volume_group([&volume.key]).users.iter().filter_map(|it| state.recover_after(it.service)).max()
+}
+
+/// Returns when a node that is down has stopped the writers of a volume, and has been awaited for long enough.
+fn end_of_silence(
+    cluster: ReportedCopies<'_>,
+    volume: &Volume,
+    node: &Node,
+    after: Millis,
+) -> Option<Timestamp> {
+    let (state, down_since) = (cluster.state, node.down_since?);
     // A later revision can have a shorter lease than the replicas on the node.
-    let writers = cluster.writers(&group.volumes).into_iter();
+    let writers = cluster.writers(&state.volume_group([&volume.key]).volumes).into_iter();
     let extension = writers.filter_map(|writer| state.template_of(writer)?.lease_extension()).max();
     // Volumes without a running writer wait as long, so that those of a project are due together.
     let extension = extension.max(state.failover_of(&volume.key).map(Failover::beyond_lease));
-    let lease_end =
-        state.settings().lease_end(cluster.observed.unreachable_since(node)?, extension.unwrap_or_default());
-    Some((down_since + after).max(lease_end))
+    let silent_since = cluster.observed.unreachable_since(node.info.id)?;
+    Some((down_since + after).max(state.settings().lease_end(silent_since, extension.unwrap_or_default())))
 }
 
-/// Returns the replacement for a volume on a lost node, and for the others that its replicas need.
-/// For a node that is up, it is the one that a loss at this moment would have.
-pub fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Result<Remedy<'a>, Obstacle> {
+/// Fails if somebody is working on the host of a volume, and has not chosen to lose writes for that.
+fn check_not_awaited(
+    cluster: ReportedCopies<'_>,
+    volume: &Volume,
+    node: &Node,
+    now: Now,
+) -> Result<(), Obstacle> {
+    let (state, key) = (cluster.state, &volume.key);
+    let Scheduling::Draining { since, .. } = node.scheduling else { return Ok(()) };
+    // Users also drain a host because it has failed, and then want its services to run elsewhere.
+    let follows_loss = node.lost_since().is_some_and(|lost| since + state.settings().node_lost_after >= lost);
+    let loses_nothing = || {
+        let mut project = state.volumes().of_namespace(&key.namespace).filter(|other| {
+            other.current.node == node.info.id
+                && state.failover_of(&other.key).is_some()
+                && state.is_backed_up(&other.key)
+        });
+        project.all(|other| {
+            let counted = state.backups().of_volume(&other.key).and_then(|record| record.counted);
+            counted.is_some_and(|it| !it.grows) && backup_age(cluster, other, now) == Some(Millis::ZERO)
+        })
+    };
+    let is_prepared = || matches!(node.reboot, Some(Reboot::Due { .. })) && loses_nothing();
+    if state.membership(key).is_some() || state.failover_of(key).is_some() && (follows_loss || is_prepared())
+    {
+        return Ok(());
+    }
+    Err(Obstacle::Drained(node.info.name.clone()))
+}
+
+/// Returns the replacement for a volume, and for the others that its replicas need.
+fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Result<Remedy<'a>, Obstacle> {
     let (state, key) = (cluster.state, &volume.key);
     if state.membership(key).is_some() {
         return node_for_empty(cluster, key, None).map(Remedy::Empty);
@@ -114,7 +216,7 @@ pub fn remedy<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> Res
 /// How often the log gets the contacts with a node while its backups are too old.
 pub const CONTACT_INTERVAL: Millis = Millis::from_secs(60);
 
-/// Returns the time between the last backup of a volume and the last contact with its node.
+/// Returns for how long something could write between the last backup of a volume and the last contact with its node.
 pub fn backup_age(
     ReportedCopies { state, observed }: ReportedCopies<'_>,
     volume: &Volume,
@@ -126,17 +228,17 @@ pub fn backup_age(
     // A new leader only knows that the contact was not later than this.
     let silent_since =
         observed.unreachable_since(node).or(state.node_removed_at(node)).unwrap_or(now.cluster);
-    Some(match record.verified_at.zip(record.last_contact) {
-        Some((verified_at, _)) if observed.is_ready(node) => now.cluster.since(verified_at),
-        Some((verified_at, last_contact)) => {
+    match record.verified_at.and(record.last_contact) {
+        Some(_) if observed.is_ready(node) => record.age_at(now.cluster),
+        Some(last_contact) => {
             let limit = state.failover_of(&volume.key).map(|failover| failover.max_backup_age);
             let is_late = limit.is_some_and(|limit| record.is_late(last_contact, limit));
             // Users must not accept a loss that is larger than it looks.
             let latest = if is_late { last_contact + CONTACT_INTERVAL } else { last_contact };
-            silent_since.min(latest).since(verified_at)
+            record.age_at(silent_since.min(latest))
         }
-        None => now.wall.since(last.at + now.cluster.since(silent_since)),
-    })
+        None => Some(now.wall.since(last.at + now.cluster.since(silent_since))),
+    }
 }
 
 /// Returns the node on which the member with a volume may begin empty now: its own one, if that can take it.
@@ -166,8 +268,8 @@ pub fn node_for_empty(
         }
     }
     let (group, present) = (state.volume_group([key]), volume.current.node);
-    let is_open =
-        observed.is_ready(present) && state.node(present).is_some_and(|node| node.scheduling.is_open());
+    let is_open = observed.is_ready(present)
+        && state.node(present).is_some_and(|node| node.scheduling.is_open() && node.disk_failure.is_none());
     if is_open && scheduler::unfit(state, observed, &group, present).is_none() {
         return Ok(present);
     }
@@ -175,7 +277,7 @@ pub fn node_for_empty(
 }
 
 /// Returns another node that can take a volume with its group.
-pub fn other_node(
+fn other_node(
     ReportedCopies { state, observed }: ReportedCopies<'_>,
     volume: &Volume,
 ) -> Result<NodeId, Obstacle> {
@@ -205,7 +307,6 @@ fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume, now: Now) -> Res
     if let Some(writer) = cluster.writers(&group.volumes).into_iter().find(|writer| !is_fenced(writer)) {
         return Err(Obstacle::Unfenced(writer.service.clone()));
     }
-    let lost_at = state.node(node).and_then(|node| node.down_since).or(state.node_removed_at(node));
     let mut recovery = Recovery::default();
     for volume in
         group.volumes.iter().filter_map(|key| state.volumes().get(key)).filter(|it| it.current.node == node)
@@ -213,10 +314,9 @@ fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume, now: Now) -> Res
         let (key, subject) = (&volume.key, BackupSubject::Volume(volume.key.clone()));
         check_at_rest(cluster, key)?;
         let record = state.backups().of_volume(key);
-        let failed_at = record.and_then(|it| Some(it.restore.as_ref()?.failure.as_ref()?.at.0));
         if volume.is_host_folder() {
             return Err(Obstacle::HostFolder(key.clone()));
-        } else if failed_at.is_some() && failed_at >= lost_at {
+        } else if record.is_some_and(|record| declines_recovery(state, record, node)) {
             return Err(Obstacle::Cancelled(key.clone()));
         } else if state.is_backed_up(key) {
             let last =
@@ -231,6 +331,19 @@ fn last_backups<'a>(cluster: ReportedCopies<'a>, lost: &Volume, now: Now) -> Res
         }
     }
     Ok(recovery)
+}
+
+/// Whether a restore has failed or was cancelled since a node was lost.
+fn declines_recovery(state: &State, record: &BackupRecord, node: NodeId) -> bool {
+    let Some(failure) = record.restore.as_ref().and_then(|restore| restore.failure.as_ref()) else {
+        return false;
+    };
+    if state.level() >= FeatureLevel::GOVERNING_RELEASES {
+        return record.declines_recovery;
+    }
+    // Earlier levels record only times, which may be those of two clocks.
+    let lost_at = state.node(node).and_then(|node| node.down_since).or(state.node_removed_at(node));
+    lost_at.is_some_and(|lost_at| failure.at.0 >= lost_at)
 }
 
 fn check_at_rest(cluster: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), Obstacle> {

@@ -23,6 +23,9 @@ const TASKS_PER_NODE: usize = 2;
 const STATE_INTERVAL: Millis = Millis::from_secs(60);
 /// The pruning waits for tasks that have run for longer than this, because it only spares the data of recent uploads.
 const SHORT_TASK: Millis = Millis::from_secs(300);
+/// The time after which a restore without progress is given to another node. It doubles each time, because a restore can
+/// also spend long on one step.
+const FIRST_PATIENCE: Millis = Millis::from_secs(60);
 
 /// The memory of one leader.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub struct Planner {
     saved: Option<Task>,
     /// Whether the next pruning is exclusive.
     prunes_alone: bool,
+    /// The nodes on which attempts of each restore have made no progress, by its id.
+    stalled: BTreeMap<u64, Vec<NodeId>>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,6 +50,8 @@ pub struct Task {
     pub state: State,
     /// Whether no other task runs beside this pruning, so that it can free a full destination without a delay.
     pub is_exclusive: bool,
+    /// The time without progress after which a restore that is repeated ends with [`Planner::give_up`].
+    pub patience: Option<Millis>,
     began: Timestamp,
     queue: Queue,
 }
@@ -139,6 +146,15 @@ impl Task {
             && self.subjects.iter().all(is_current)
     }
 
+    /// Returns the change that has to be in the state before the node begins.
+    pub fn announcement(&self) -> Option<BackupChange> {
+        let (Work::Restore(restores), Ok(node)) = (&self.work, &self.node) else { return None };
+        let of_volumes = restores.iter().filter(|(subject, _)| subject.volume().is_some());
+        let ids = BTreeMap::from_iter(of_volumes.map(|(subject, restore)| (subject.clone(), restore.id)));
+        let is_needed = !ids.is_empty() && self.state.level() >= FeatureLevel::GOVERNING_RELEASES;
+        is_needed.then_some(BackupChange::Fetch { ids, node: *node })
+    }
+
     /// Returns the change that records a result for some of the subjects.
     pub fn record(
         &self,
@@ -152,6 +168,11 @@ impl Task {
             if let Some(backup) = backup.as_mut().filter(|_| self.state.level() < FeatureLevel::RECOVERY) {
                 backup.details = BackupDetails::default();
             }
+            if let Some(backup) =
+                backup.as_mut().filter(|_| self.state.level() < FeatureLevel::GOVERNING_RELEASES)
+            {
+                backup.details.added_bytes = 0;
+            }
             return BackupChange::Ended { subjects, began, wall, backup, failure };
         };
         let ids = restores.iter().map(|(subject, restore)| (subject.clone(), restore.id)).collect();
@@ -161,12 +182,13 @@ impl Task {
 
 impl Planner {
     pub fn new(cluster: ClusterId) -> Planner {
-        Planner { cluster, running: Vec::new(), saved: None, prunes_alone: false }
+        Planner { cluster, running: Vec::new(), saved: None, prunes_alone: false, stalled: BTreeMap::new() }
     }
 
     /// Returns the tasks to run now. The caller reports the end of each, after its result is in the state.
     pub fn begin(&mut self, cluster: ReportedCopies<'_>, now: Now) -> Vec<Task> {
         let (state, before) = (cluster.state, self.running.len());
+        self.stalled.retain(|id, _| state.backups().restores().any(|(_, restore)| restore.id == *id));
         for (subject, restore) in state.backups().restores() {
             let is_due = match restore.phase() {
                 RestorePhase::Fetching => true,
@@ -193,6 +215,19 @@ impl Planner {
         }
     }
 
+    /// Ends a restore that has made no progress. Another node gets the next attempt, if one can.
+    pub fn give_up(&mut self, task: &Task) {
+        self.end(task, false);
+        let Work::Restore(restores) = &task.work else { return };
+        for restore in restores.values() {
+            self.stalled.entry(restore.id).or_default().extend(task.node.iter());
+        }
+    }
+
+    fn stalls_of(&self, restores: &BTreeMap<BackupSubject, PendingRestore>) -> &[NodeId] {
+        restores.values().find_map(|restore| self.stalled.get(&restore.id)).map_or(&[], Vec::as_slice)
+    }
+
     /// Ends a pruning that has found the destination full, and has no result. It is repeated as an exclusive one.
     pub fn repeat_alone(&mut self, task: &Task) {
         self.end(task, false);
@@ -204,7 +239,8 @@ impl Planner {
         let is_able = |id: &NodeId| {
             observed.is_ready(*id) && observed.node(*id).is_some_and(|it| it.level >= FeatureLevel::BACKUPS)
         };
-        let mut nodes: Vec<NodeId> = state.nodes().map(|node| node.info.id).filter(is_able).collect();
+        let intact = state.nodes().filter(|node| node.disk_failure.is_none());
+        let mut nodes: Vec<NodeId> = intact.map(|node| node.info.id).filter(is_able).collect();
         nodes.sort_by_key(|id| Reverse(observed.node(*id).and_then(|it| it.usage.as_ref()?.free_disk)));
         nodes
     }
@@ -348,7 +384,9 @@ impl Planner {
         let members = group.volumes.iter().cloned().map(BackupSubject::Volume).chain([subject.clone()]);
         let restores: BTreeMap<_, _> =
             members.filter_map(|it| Some((it.clone(), state.backups().restore(&it)?.clone()))).collect();
-        if let Some(node) = restore_nodes::choose(cluster, &group, &restores, &self.running) {
+        if let Some(node) =
+            restore_nodes::choose(cluster, &group, &restores, &self.running, self.stalls_of(&restores))
+        {
             self.add(state, restores.keys().cloned().collect(), node, Work::Restore(restores), now);
         }
     }
@@ -366,7 +404,14 @@ impl Planner {
             && node.iter().all(|node| self.has_room(*node, queue))
         {
             let is_exclusive = self.prunes_alone && matches!(work, Work::Prune);
+            let patience = match &work {
+                Work::Restore(restores) if restores.values().all(PendingRestore::is_repeated) => {
+                    Some(Millis(FIRST_PATIENCE.0 << self.stalls_of(restores).len().min(8)))
+                }
+                Work::Restore(_) | Work::Save(_) | Work::Check | Work::Prune => None,
+            };
             self.running.push(Task {
+                patience,
                 subjects,
                 node,
                 work,

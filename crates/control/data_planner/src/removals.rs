@@ -25,7 +25,7 @@ fn needless(cluster: ReportedCopies<'_>, now: Timestamp) -> Vec<VolumeCopy> {
         false => kept.until <= now || lacks_space(cluster, kept.copy.node),
     });
     // The copy on a node that is down can have the newest data of a restored volume.
-    let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
+    let is_down = |id| state.node(id).is_some_and(|node| node.lost_since().is_some());
     let is_filled = |copy: &VolumeCopy| {
         state.volumes().is_incoming(copy.id)
             || state.backups().restores().any(|(_, restore)| restore.copy_on(copy.node) == copy.id)

@@ -16,14 +16,16 @@ enum Turn {
 }
 
 /// Returns the node for the restores of a group or of an image, or the reason against all. `None` if it is too early to tell.
+/// `stalled` has the node of each attempt that has made no progress.
 pub(crate) fn choose(
     cluster: ReportedCopies<'_>,
     group: &VolumeGroup<'_>,
     restores: &BTreeMap<BackupSubject, PendingRestore>,
     running: &[Task],
+    stalled: &[NodeId],
 ) -> Option<Result<NodeId, String>> {
     let ReportedCopies { state, observed } = cluster;
-    let is_up = |node: &NodeId| state.node(*node).is_some_and(|node| node.down_since.is_none());
+    let is_up = |node: &NodeId| state.node(*node).is_some_and(|node| node.lost_since().is_none());
     let is_unknown = |node: NodeId| is_up(&node) && !observed.is_ready(node);
     let used: BTreeSet<_> = state.used_images().filter_map(|image| image.digest.as_ref()).collect();
     let turn = |subject: &BackupSubject| match subject {
@@ -96,7 +98,9 @@ pub(crate) fn choose(
         let is_sibling = |key: &&VolumeKey| {
             group.volumes.iter().any(|own| (&own.namespace, &own.name) == (&key.namespace, &key.name))
         };
-        let company = (there.iter().any(is_sibling), !there.iter().any(is_of_companion), there.len());
+        // Only the volumes of one node are backed up at one moment.
+        let is_apart = (!there.iter().any(is_of_same_backup), !there.iter().any(is_of_companion));
+        let company = (there.iter().any(is_sibling), is_apart, there.len());
         (
             !has_begun(*node),
             lacks_room(observed, *node, needed) && !there.iter().any(is_of_same_backup),
@@ -104,6 +108,9 @@ pub(crate) fn choose(
             company,
         )
     });
+    let stalls = |node: &NodeId| stalled.iter().filter(|it| *it == node).count();
+    let fewest = nodes.iter().map(stalls).min();
+    nodes.retain(|node| Some(stalls(node)) == fewest);
     // After a failure, the next node tries. A node that has a part of the data gets more attempts.
     let attempts = if nodes.iter().copied().any(has_begun) { 5 } else { 1 };
     let failures =

@@ -15,8 +15,16 @@ pub fn write(backup: &StoredBackup) -> Vec<String> {
 }
 
 fn of_details(details: &BackupDetails) -> Vec<String> {
-    let BackupDetails { cluster, lineage, data_time, planned_at, is_of_preview, is_frequent, changed } =
-        details;
+    let BackupDetails {
+        cluster,
+        lineage,
+        data_time,
+        planned_at,
+        is_of_preview,
+        is_frequent,
+        changed,
+        added_bytes: _,
+    } = details;
     let mut tags = Vec::from_iter(cluster.map(|cluster| format!("cluster={cluster}")));
     tags.extend((lineage.since > 0).then(|| format!("owner-since={}", lineage.since)));
     tags.extend(lineage.ancestors.iter().map(|(cluster, last)| format!("ancestor={cluster}/{last}")));
@@ -41,6 +49,8 @@ pub fn read(paths: &[String], tags: &[String]) -> Option<StoredBackup> {
         Some((cluster.parse().ok()?, last.parse().ok()?))
     };
     let details = BackupDetails {
+        // The snapshot has that in its summary.
+        added_bytes: 0,
         cluster: all("cluster").first().and_then(|id| id.parse().ok()),
         lineage: Lineage {
             since: number("owner-since").unwrap_or(0),
@@ -78,6 +88,7 @@ mod tests {
             let (subjects, keep) = ([(path.parse().unwrap(), origin)].into(), Retention::from_counts(counts));
             let needs = [model::Digest::of(path.as_bytes())].into();
             let details = BackupDetails {
+                added_bytes: 0,
                 cluster: Some(model::ClusterId(origin)),
                 lineage: Lineage { since: sequence, ancestors: [(model::ClusterId(sequence), origin)].into() },
                 data_time: Some(Timestamp(origin)),

@@ -24,12 +24,15 @@ pub(crate) struct Nodes {
     timers: Timers<NodeId>,
     /// The time of this leader's last step; `None` before its first.
     last_step: Option<Timestamp>,
+    /// The last time at which others reported that they reach the host of a silent node.
+    pub(crate) answered_at: std::collections::BTreeMap<NodeId, Timestamp>,
 }
 
 impl Nodes {
     /// Converts all times after the cluster's time was set.
     pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
         self.timers.translate(&to);
+        self.answered_at.values_mut().for_each(|at| *at = to(*at));
         self.last_step = self.last_step.map(to);
     }
 
@@ -135,6 +138,8 @@ impl NodeRequest {
         match self {
             NodeRequest::Cordon { reason } => NodeChange::Cordon { reason },
             NodeRequest::Uncordon => NodeChange::Uncordon,
+            NodeRequest::PrepareReboot => NodeChange::Reboot(model::Reboot::Due { since: now }),
+            NodeRequest::CancelReboot => NodeChange::Reboot(model::Reboot::Over),
             NodeRequest::Drain { within, reason, moves_volumes } => {
                 NodeChange::Drain { deadline: within.map(|within| now + within), reason, moves_volumes }
             }

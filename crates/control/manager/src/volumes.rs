@@ -2,11 +2,13 @@
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 //! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
-//! `members` replaces the volumes of lost nodes, and `exclusive_folders` keeps a second writer away from a folder.
+//! `losses` replaces the volumes of lost nodes, `members` has the rules for those of members, and `exclusive_folders` keeps
+//! a second writer away from a folder.
 
 mod conflicts;
 mod exclusive_folders;
 mod locating;
+mod losses;
 mod members;
 mod on_write;
 mod requests;
@@ -76,6 +78,7 @@ impl<C: Codec> Manager<C> {
         self.gather_written(now);
         self.note_leading_members(now);
         self.note_late_contacts(now);
+        self.prepare_reboots(now);
         self.replace_lost_volumes(now);
         self.leader.are_volumes_dirty = true;
     }

@@ -119,7 +119,12 @@ impl Survey {
             receiver.key.namespace.is_none() && self.findings.around_silence.contains(&problem.id());
         let is_old =
             self.returns.contains(problem) && problem.since.is_some_and(|at| state.latest().since(at) > NEWS);
-        if is_own || is_old || (problem.severity < receiver.least_severity && !is_deploy && !is_silence) {
+        // It is the end of a critical problem.
+        let is_recovery = problem.kind == ProblemKind::FailoverRecovered;
+        if is_own
+            || is_old
+            || (problem.severity < receiver.least_severity && !is_deploy && !is_silence && !is_recovery)
+        {
             return Interest::Unwanted;
         }
         let fails_rollouts =
@@ -295,6 +300,10 @@ fn notice(state: &State, problem: &Problem) -> Notice {
         event: NoticeEvent::Began,
         problem: match &failed {
             Some((number, _)) => format!("{}{OCCURRENCE}{number}", problem.id()),
+            // Each state of a project has a message.
+            None if problem.kind.is_of_failover() => {
+                format!("{}{OCCURRENCE}{}", problem.id(), problem.kind.as_str())
+            }
             None => problem.id(),
         },
         kind: problem.kind.as_str().to_owned(),
@@ -322,7 +331,8 @@ mod tests {
             Problem::new(ProblemKind::ServerLost, Severity::Warning, subject, String::new(), String::new())
         };
         let (problems, around_silence) = (vec![lost("voter"), lost("learner")], [lost("voter").id()].into());
-        let findings = Arc::new(Findings { problems, is_complete: true, around_silence });
+        let findings =
+            Arc::new(Findings { problems, is_complete: true, around_silence, protected: Vec::new() });
         let survey = Survey::new(State::default(), Observations::default(), findings);
         let receiver = Receiver { least_severity: Severity::Critical, ..receiver(ReceiverFormat::Slack) };
         let interests = Vec::from_iter(survey.problems(&receiver).into_iter().map(|(_, interest)| interest));

@@ -1,10 +1,10 @@
-//! Gives up the replicas on lost nodes that would hold up a deletion.
+//! Gives up the replicas on lost nodes that would hold up a deletion, a drain, or a service that is scaled to 0.
 //!
-//! A deleted service otherwise waits for its nodes. That would keep a deleted namespace and its place among the previews,
+//! A replica whose lease has ended runs no more. A deleted service otherwise waits for its nodes. That would keep a deleted namespace and its place among the previews,
 //! and a project with `failover` could not be deployed again after a `down`. A node that returns removes the replicas that
 //! are no longer assigned to it, and then the deleted volumes.
 
-use model::{Desired, Replica, Service, Timestamp};
+use model::{Desired, Mode, Replica, Scheduling, Service, Timestamp};
 use store::{Observations, State, Step};
 
 use crate::{Plan, eviction::Eviction};
@@ -14,14 +14,22 @@ pub(crate) fn plan(state: &State, observed: &Observations, service: &Service, no
     let mut plan = Plan::default();
     let namespace = &service.key.namespace;
     let is_clearing = state.is_clearing(namespace);
-    if !is_clearing && (service.deleting_since.is_none() || !state.uses_failover(namespace)) {
-        return plan;
-    }
-    for replica in state.replicas_of(&service.key).filter(|replica| replica.desired == Desired::Stopped) {
+    let is_deleted = is_clearing || service.deleting_since.is_some() && state.uses_failover(namespace);
+    let is_halted = service.wanted() == 0 && service.spec.mode == Mode::Replicated;
+    let is_awaited = |replica: &Replica| {
+        let node = replica.node.and_then(|node| state.node(node));
+        is_deleted
+            || is_halted
+            || node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }))
+    };
+    for replica in
+        state.replicas_of(&service.key).filter(|it| it.desired == Desired::Stopped && is_awaited(it))
+    {
         match Eviction::of(state, observed, service, replica, now) {
             Eviction::Pending { until, .. } => {
                 plan.wake_at = Some(plan.wake_at.map_or(until, |at| at.min(until)))
             }
+            Eviction::NodeLost { .. } if !is_deleted => {}
             // The volumes outlive the service, and must not get a second writer.
             Eviction::NodeLost { .. } if !is_clearing && may_still_write(state, replica) => {}
             eviction if eviction.is_lost() => plan.steps.push(Step::Forget { id: replica.id }),

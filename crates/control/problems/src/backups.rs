@@ -24,7 +24,7 @@ fn problem(view: &View, subject: &BackupSubject, now: Now) -> Option<Problem> {
     let (state, volume) = (&view.state, subject.volume());
     // The loss of its node is the problem then.
     if let Some(key) = volume.filter(|key| !state.is_fully_replicated(key)) {
-        state.node(state.volumes().get(key)?.current.node).filter(|node| node.down_since.is_none())?;
+        state.node(state.volumes().get(key)?.current.node).filter(|node| node.lost_since().is_none())?;
     }
     let record = state.backups().record(subject);
     let task = match subject {

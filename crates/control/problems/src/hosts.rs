@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, path::Path};
 use data_planner::Now;
 use manager::View;
 use model::{
-    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind,
-    Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, listing::first_few,
-    schedule::utc, waiting::roughly,
+    Bytes, Disk, DiskFailure, HostFeature, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem,
+    ProblemKind, Replica, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage,
+    listing::first_few, schedule::utc, waiting::roughly,
 };
 use store::Observations;
 
@@ -17,6 +17,9 @@ use super::{critical_if, disk_contents, losses};
 pub const LOST_AFTER: Millis = Millis::from_secs(10);
 /// The time after which a quorum at risk is critical. A reboot takes less.
 const TOLERATED_RISK: Millis = Millis::from_secs(600);
+
+/// The time in which all nodes have reported a host without power. Their tests of its replicas each take their timeout.
+const HOST_TESTED: Millis = Millis(2 * Observations::HOST_TEST.0);
 
 /// The problems of the lost nodes.
 pub(super) type LostNodes = BTreeMap<NodeId, Problem>;
@@ -50,11 +53,11 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
         let cause =
             node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
         let mut reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
-        if now.since(report.since) >= Observations::HOST_TEST && view.observed.host_answers(node, now) {
+        if now.since(report.since) >= HOST_TESTED && is_reached_by_all(view, node, now) {
             reason += "; its host answers other nodes, so its replicas may still run. Check its agent with `systemctl \
                        status wharf-agent`, and its connection to the servers";
-        } else if let Some(progress) = losses::failover_progress(view, node, Now { cluster: now, wall }) {
-            reason += &format!("; {progress}, without a command");
+        } else if losses::is_failing_over(view, node.info.id, Now { cluster: now, wall }) {
+            reason += "; projects with `failover` leave it by themselves";
         } else if is_down {
             let has_data = view.state.volumes().iter().any(|volume| volume.current.node == node.info.id);
             let verb =
@@ -65,6 +68,13 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
         Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, Severity::Critical, reason) })
     };
     view.state.nodes().filter_map(|node| Some((node.info.id, lost(node)?))).collect()
+}
+
+/// A node that has just started has not noticed a lost host yet, so one report of the loss outweighs the others.
+fn is_reached_by_all(view: &View, node: &Node, now: Timestamp) -> bool {
+    let ready = view.state.nodes().map(|other| other.info.id).filter(|other| view.observed.is_ready(*other));
+    let mut reports = ready.filter_map(|other| view.observed.symptoms(other));
+    view.observed.host_answers(node, now) && reports.all(|it| !it.unreachable.contains(&node.info.id))
 }
 
 /// Whether a service that should answer is known to have no ready replica, apart from those on lost nodes.
@@ -162,6 +172,24 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
         if let Some(reason) = network_obstacle(view, node) {
             let problem = of_node(node, ProblemKind::NodeIsolated, Severity::Critical, reason);
             problems.push(Problem { affected: users(|_| true), ..problem });
+        }
+        if let Some(DiskFailure { disk, since }) = node.disk_failure {
+            let (purpose, affected) = match disk {
+                Disk::Own | Disk::Both => {
+                    ("its records, images and containers, so it gets no replicas", users(|_| true))
+                }
+                Disk::Volumes => {
+                    ("its volumes, so it gets no replicas with volumes", users(|it| !it.volumes.is_empty()))
+                }
+            };
+            let reason = format!(
+                "it cannot use the disk with {purpose}; `dmesg` or `findmnt` on that host shows why, and `wharf node drain {}` moves \
+                 its other replicas",
+                node.info.name
+            );
+            let problem = of_node(node, ProblemKind::DiskFailed, Severity::Critical, reason);
+            problems.push(Problem { affected, since: Some(since), ..problem });
+            continue;
         }
         // Only the role `ci` needs user namespaces, and its services name their lack.
         let lacking = node.info.facts.lacking.iter().find(|it| **it != HostFeature::UserNamespaces);
@@ -280,8 +308,8 @@ pub fn no_leader(view: &View) -> Option<Problem> {
     let needed = view.membership.voters.len() / 2 + 1;
     let reason = format!(
         "the server that answers reaches no leader, so nothing can be changed and other problems are unknown; replicas \
-         keep running, and {needed} of the voters must reach each other; if most are lost for good, see `wharf cluster \
-         recover --help`"
+         keep running unless their settings stop them in a partition, and {needed} of the voters must reach each other; if the others have no leader either, and most are \
+         lost for good, see `wharf cluster recover --help`"
     );
     let command = "wharf cluster status".to_owned();
     (!view.has_leader)

@@ -63,6 +63,8 @@ pub struct Findings {
     /// The ids of the warnings that also concern receivers of critical problems, because the outage itself silences the
     /// cluster: a quorum at risk before it, and the report after it.
     pub around_silence: BTreeSet<String>,
+    /// The namespaces whose volumes with `failover` would all fail over now.
+    pub protected: Vec<model::Name>,
 }
 
 pub fn find(view: &View, facts: Facts) -> Findings {
@@ -84,11 +86,12 @@ pub fn find(view: &View, facts: Facts) -> Findings {
     let mut all = all.collect();
     requests::add(view, &mut all, now);
     hosts::rate_losses(view, &mut all, now);
+    let (of_losses, protected) = losses::problems(view, data_planner::Now { cluster: now, wall });
     // These explain no failed requests.
     all.extend(
         backups::problems(view, data_planner::Now { cluster: now, wall })
             .into_iter()
-            .chain(losses::problems(view, data_planner::Now { cluster: now, wall }))
+            .chain(of_losses)
             .chain(backups::outdated_services(view))
             .chain(dns::problems(&view.state))
             .chain(backups::lost_scripts(view)),
@@ -98,6 +101,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         around_silence: all.iter().filter(|it| silences.contains(&it.kind)).map(Problem::id).collect(),
         problems: merged(all.into_iter()),
         is_complete: hosts::have_reported(view, now),
+        protected,
     }
 }
 

@@ -78,7 +78,8 @@ impl<'a> Filtered<'a> {
             *counts.excluded.entry(rule.clone()).or_default() += 1;
             return false;
         }
-        if !node.open && !pending.may_return {
+        // Volumes cannot be moved away from a silent node, which users would try for a cordoned one.
+        if !node.open && !pending.may_return && (node.ready || pending.volumes.is_empty()) {
             counts.cordoned += 1;
             return false;
         }

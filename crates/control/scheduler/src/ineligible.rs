@@ -4,9 +4,15 @@
 //! Nodes pull images from registries themselves. That does not count while a replica is leaving a node that has failed to
 //! do so: its replacement goes to a node with the images.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use model::{Desired, Digest, NodeId, Phase, Platform, Replica, ReplicaTemplate, RevisionNumber, ServiceKey};
+use model::{
+    Desired, Digest, Disk, Node, NodeId, Phase, Platform, Replica, ReplicaTemplate, RevisionNumber,
+    ServiceKey,
+};
 use store::{NodeReport, Observations, State, image_copy_address, image_sources_for};
 
 /// The reason why a node cannot take a replica.
@@ -16,7 +22,7 @@ pub enum Ineligible {
     OtherPlatform { obstacle: String },
     /// The node lacks an image of the revision, and cannot copy it from another node.
     NoImage,
-    /// The node could not prepare a replica of the revision a short time ago.
+    /// The node could not prepare a replica of the revision a short time ago, or its disk has failed.
     Refused { reason: String },
 }
 
@@ -62,8 +68,14 @@ pub(crate) fn ineligible(
         let obstacle = state.host_obstacle(&node.info, service, revision)?;
         Some((node.info.id, Ineligible::OtherPlatform { obstacle }))
     });
+    let has_volumes = template.is_some_and(|template| !template.volumes().is_empty());
+    let is_broken =
+        |node: &&Arc<Node>| node.disk_failure.is_some_and(|it| it.disk != Disk::Volumes || has_volumes);
+    let broken = state.nodes().filter(is_broken);
+    let broken =
+        broken.map(|node| (node.info.id, Ineligible::Refused { reason: "its disk has failed".to_owned() }));
     // Each reason replaces those before it, which it most likely caused.
-    refused.chain(without_image).chain(of_other_platform).collect()
+    refused.chain(without_image).chain(broken).chain(of_other_platform).collect()
 }
 
 /// Whether a replica that has never started lacks an image of a registry, and its node reports an error.

@@ -41,6 +41,7 @@ pub(crate) async fn record_periodically(
     let mut shortages = Default::default();
     tokio::spawn(host.clone().measure_volumes());
     tokio::spawn(host.clone().measure_disk());
+    tokio::spawn(host.clone().probe_disks());
     let mut ticks = interval(Duration::from_millis(INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -281,6 +281,8 @@ pub struct BackupDetails {
     pub is_frequent: bool,
     /// Some of the files that a program outside of the cluster changed while they were read.
     pub changed: Vec<String>,
+    /// The growth of the destination. 0 below [`FeatureLevel::GOVERNING_RELEASES`].
+    pub added_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -304,12 +306,66 @@ pub struct BackupRecord {
     /// The latest contact with the node of that volume that a leader can have had, by the same clock. A later one
     /// moves it, with a delay of up to a minute unless the backup has just become too old.
     pub last_contact: Option<Timestamp>,
+    /// Set once there was a time after `verified_at` in which nothing could write to that volume.
+    pub counted: Option<CountedAge>,
+    /// Whether a restore has ended without success while the node of the volume was lost. The cluster orders no other.
+    pub declines_recovery: bool,
+    /// A backup of several subjects counts for the first one.
+    pub uploads: Uploads,
+}
+
+/// The time between the last backup of a volume and `until` in which something could write to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CountedAge {
+    pub age: Millis,
+    pub until: Timestamp,
+    /// Whether something can write after that.
+    pub grows: bool,
+}
+
+/// The bytes that the backups after the first have added to the destination in a time of at most a day.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Uploads {
+    pub bytes: u64,
+    pub within: Millis,
+}
+
+impl Uploads {
+    const DAY: Millis = Millis::from_secs(24 * 3_600);
+
+    /// Adds a backup that has followed the last one after this time. Older ones count less and less.
+    pub fn plus(self, bytes: u64, after: Millis) -> Uploads {
+        let sum =
+            Uploads { bytes: self.bytes.saturating_add(bytes), within: Millis(self.within.0 + after.0) };
+        match sum.per_day().filter(|_| sum.within > Uploads::DAY) {
+            Some(bytes) => Uploads { bytes, within: Uploads::DAY },
+            None => sum,
+        }
+    }
+
+    pub fn per_day(self) -> Option<u64> {
+        let bytes =
+            (u128::from(self.bytes) * u128::from(Uploads::DAY.0)).checked_div(self.within.0.into())?;
+        Some(bytes.try_into().unwrap_or(u64::MAX))
+    }
 }
 
 impl BackupRecord {
+    /// Returns how far the age of the last backup is counted. `None` unless a failover depends on it.
+    pub fn counted_age(&self) -> Option<CountedAge> {
+        let until = self.verified_at?;
+        Some(self.counted.unwrap_or(CountedAge { age: Millis::ZERO, until, grows: true }))
+    }
+
+    /// Returns the time between the last backup and a time of the cluster in which something could write.
+    pub fn age_at(&self, at: Timestamp) -> Option<Millis> {
+        let CountedAge { age, until, grows } = self.counted_age()?;
+        Some(if grows { Millis(age.0 + at.since(until).0) } else { age })
+    }
+
     /// Whether the last backup was older than `limit` at a time of the cluster.
     pub fn is_late(&self, at: Timestamp, limit: Millis) -> bool {
-        self.verified_at.is_some_and(|verified_at| at.since(verified_at) > limit)
+        self.age_at(at).is_some_and(|age| age > limit)
     }
 
     /// Returns how much older the last backup is by the time of day than by the cluster's time `now`.

@@ -3,7 +3,10 @@
 //! It is `recoverAfter` with three additions: frequent backups, a limit for their age, and a lease that lasts as long as
 //! the waiting time. The setting is part of the template for the same reason as [`OnPartition`].
 
-use crate::{Millis, Mode, Mount, OnPartition, ReplicaTemplate, ServiceSpec, Settings};
+use crate::{
+    Millis, Mode, Mount, OnPartition, Replica, ReplicaTemplate, RolloutPhase, ScriptState, Service,
+    ServiceSpec, Settings,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {
@@ -31,20 +34,28 @@ impl Failover {
     }
 }
 
+fn is_writable(mount: &Mount) -> bool {
+    match mount {
+        Mount::Volume { read_only, .. } => !read_only,
+        Mount::HostPath { read_only, pin, .. } => !read_only && pin.is_some(),
+        Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => false,
+    }
+}
+
 impl ReplicaTemplate {
     /// Returns the time for which a replica may run after the lease of its node has ended. `None`: it needs no lease.
     pub fn lease_extension(&self) -> Option<Millis> {
-        let may_write = |mount: &Mount| match mount {
-            Mount::Volume { read_only, .. } => !read_only,
-            Mount::HostPath { read_only, pin, .. } => !read_only && pin.is_some(),
-            Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => false,
-        };
         match self.on_partition {
             OnPartition::Stop => Some(Millis::ZERO),
             OnPartition::Continue => {
-                self.failover.filter(|_| self.mounts().any(may_write)).map(Failover::beyond_lease)
+                self.failover.filter(|_| self.mounts().any(is_writable)).map(Failover::beyond_lease)
             }
         }
+    }
+
+    pub fn can_write_to(&self, volume: &crate::Name) -> bool {
+        self.mounts()
+            .any(|mount| is_writable(mount) && mount.volume().or(mount.on_write_volume()) == Some(volume))
     }
 
     /// Whether a replica writes to no volume after its node has been silent for long enough.
@@ -67,5 +78,17 @@ impl ServiceSpec {
     pub fn can_fail_over(&self) -> bool {
         let has_volumes = self.template.mounts().any(|it| it.volume().or(it.on_write_volume()).is_some());
         has_volumes && !self.has_members() && self.mode != Mode::Global
+    }
+}
+
+impl Service {
+    /// Whether a replica is a script that has done its work, and so writes no more.
+    pub fn has_finished(&self, replica: &Replica) -> bool {
+        replica.run.is_none() && self.spent_slots().get(&replica.slot) == Some(&ScriptState::Succeeded)
+    }
+
+    /// Whether a writer with `failover` stops for a [`crate::Reboot`]. A paused rollout would not start it again.
+    pub fn is_stopped_for_reboot(&self, replica: &Replica) -> bool {
+        !self.has_finished(replica) && !matches!(self.rollout.phase, RolloutPhase::Paused { .. })
     }
 }

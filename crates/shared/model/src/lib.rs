@@ -96,7 +96,7 @@ pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
 pub use backup::{
     BackupDestination, BackupDetails, BackupFailure, BackupPolicy, BackupRecord, BackupStorage,
-    BackupSubject, BackupSubjectError, Lineage, Retention, StoredBackup,
+    BackupSubject, BackupSubjectError, CountedAge, Lineage, Retention, StoredBackup, Uploads,
 };
 pub use certificate::{
     Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
@@ -136,8 +136,8 @@ pub use namespace_limits::{NamespaceLimits, Quantity};
 pub use namespace_set::{NamespacePattern, NamespacePatternError, NamespaceSet};
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source, port_runs};
 pub use node::{
-    DiskRoom, DiskUse, Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Pressure, Scheduling, Symptoms,
-    UnreachableReason, Usage,
+    Disk, DiskFailure, DiskRoom, DiskUse, Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Pressure,
+    Reboot, Scheduling, Symptoms, UnreachableReason, Usage,
 };
 pub use object::{
     Amendment, Declaration, ImageFacts, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,

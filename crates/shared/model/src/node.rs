@@ -83,6 +83,10 @@ pub struct Symptoms {
     pub free_inodes: Option<u64>,
     /// Set while the disk of the images lacks space or inodes. Agents below feature level 23 report none.
     pub disk_use: Option<DiskUse>,
+    /// Set while writes fail for another reason than a lack of space.
+    pub failed_disk: Option<Disk>,
+    /// Without this, `failed_disk` says nothing. The first write to a dying disk can take long.
+    pub are_disks_probed: bool,
     pub cpu_pressure: Option<Pressure>,
     pub memory_pressure: Option<Pressure>,
     /// The disk space of copies of volumes.
@@ -98,6 +102,32 @@ pub struct Symptoms {
     pub facts: Option<HostFacts>,
     /// A boot or repairs since the last heartbeat, as texts for [`crate::EventKind::NodeChanged`].
     pub changes: Vec<String>,
+}
+
+/// The failed disks of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disk {
+    /// The one with the agent's records, the images and the containers. The volumes have another one.
+    Own,
+    /// A separate one for the volumes.
+    Volumes,
+    /// Usually they are the same.
+    Both,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskFailure {
+    pub disk: Disk,
+    pub since: Timestamp,
+}
+
+/// The planned reboot of a drained node. A backup without writers lacks nothing, so the node may fail over with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reboot {
+    /// The replicas that can write to volumes with `failover` are stopped.
+    Due { since: Timestamp },
+    /// The host has booted, or has not gone down in time. These replicas may return despite the drain.
+    Over,
 }
 
 /// The contents of a disk, in bytes or in files.
@@ -202,6 +232,10 @@ pub struct Node {
     /// Set by the leader when the node has been unreachable for too long, and its replicas are replaced. Cleared when
     /// the node returns.
     pub down_since: Option<Timestamp>,
+    /// The last report of the agent about that.
+    pub disk_failure: Option<DiskFailure>,
+    /// Set until the drain ends.
+    pub reboot: Option<Reboot>,
     /// The address at which administrators reach the host, in the form `ssh://USER@HOST[:PORT][/SERVER]`.
     pub ssh_address: Option<String>,
     pub registered_at: Timestamp,
@@ -242,10 +276,21 @@ impl Node {
             labels: BTreeMap::new(),
             scheduling: Scheduling::Open,
             down_since: None,
+            disk_failure: None,
+            reboot: None,
             ssh_address: None,
             registered_at,
             version,
         }
+    }
+
+    /// Returns since when no replica can use the volumes of the node, because it is down or its disk has failed.
+    pub fn lost_since(&self) -> Option<Timestamp> {
+        self.down_since.into_iter().chain(self.volumes_fail_since()).min()
+    }
+
+    pub fn volumes_fail_since(&self) -> Option<Timestamp> {
+        self.disk_failure.filter(|failure| failure.disk != Disk::Own).map(|failure| failure.since)
     }
 
     /// Returns the labels that scheduling uses: those of the agent with the changes by users, and the node's name and

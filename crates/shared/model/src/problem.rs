@@ -85,6 +85,7 @@ impl Problem {
         let trouble = match self.kind {
             ProblemKind::NodeLost | ProblemKind::ServerLost | ProblemKind::QuorumAtRisk => "lost",
             ProblemKind::OutOfMemory | ProblemKind::CrashLoop | ProblemKind::NotReady => "failing",
+            kind if kind.is_of_failover() => "failover",
             kind => kind.as_str(),
         };
         let is_host = matches!(self.subject, Subject::Node(_) | Subject::Server(_));
@@ -167,6 +168,7 @@ kinds! {
     ServerLost = "server-lost", "Server lost";
     NodeLost = "node-lost", "Node lost";
     NodeIsolated = "node-isolated", "Node isolated";
+    DiskFailed = "disk-failed", "Disk failed";
     /// Also a disk that is nearly full.
     DiskFull = "disk-full", "Disk full";
     /// The disk of a server completes no writes.
@@ -177,6 +179,14 @@ kinds! {
     /// The kernel of a node lacks a feature that ordinary replicas need.
     NodeLimited = "node-limited", "Node limited";
     Unencrypted = "unencrypted", "Traffic not encrypted";
+    /// The volumes of a project should have failed over, and have not.
+    FailoverStuck = "failover-stuck", "Failover is stuck";
+    FailoverWaiting = "failover-waiting", "Failover is waiting";
+    FailoverRestoring = "failover-restoring", "Failover is restoring";
+    /// They would not fail over if their node were lost now.
+    FailoverUnprotected = "failover-unprotected", "Project is unprotected";
+    /// They have failed over, and the later writes are still on their former node.
+    FailoverRecovered = "failover-recovered", "Project has failed over";
     /// The data of a volume is missing, or it is unclear which copy has it.
     VolumeData = "volume-data", "Volume data in doubt";
     /// Nodes run a later deploy of a service than the restored state has.
@@ -224,6 +234,11 @@ impl ProblemKind {
         self != ProblemKind::ClusterWasDown
     }
 
+    /// Whether it is one of the states of a project with `failover`, which follow each other.
+    pub fn is_of_failover(self) -> bool {
+        (ProblemKind::FailoverStuck..=ProblemKind::FailoverRecovered).contains(&self)
+    }
+
     /// Reads the result of [`ProblemKind::as_str`].
     pub fn named(name: &str) -> ProblemKind {
         ProblemKind::ALL.iter().copied().find(|kind| kind.as_str() == name).unwrap_or(ProblemKind::Other)
@@ -247,6 +262,8 @@ pub enum Subject {
         name: String,
     },
     Volume(VolumeKey),
+    /// The volumes of a namespace that fail over together.
+    Project(Name),
     /// An access token. Only callers who may list tokens see its problems.
     Token(Name),
     /// A receiver of notifications.
@@ -265,6 +282,7 @@ impl Subject {
             Subject::Job(_) => "job",
             Subject::Route { .. } => "route",
             Subject::Volume(_) => "volume",
+            Subject::Project(_) => "project",
             Subject::Token(_) => "token",
             Subject::Receiver(_) => "receiver",
         }
@@ -284,6 +302,7 @@ impl Subject {
                 Some(&key.namespace)
             }
             Subject::Volume(key) => Some(&key.namespace),
+            Subject::Project(name) => Some(name),
             Subject::Receiver(key) => key.namespace.as_ref(),
             Subject::Cluster
             | Subject::Server(_)
@@ -297,7 +316,10 @@ impl Subject {
     pub fn name(&self) -> String {
         match self {
             Subject::Cluster | Subject::Proxy(None) => "-".to_owned(),
-            Subject::Node(name) | Subject::Proxy(Some(name)) | Subject::Token(name) => name.to_string(),
+            Subject::Node(name)
+            | Subject::Proxy(Some(name))
+            | Subject::Token(name)
+            | Subject::Project(name) => name.to_string(),
             Subject::Service(key) | Subject::Job(key) => key.name.to_string(),
             Subject::Receiver(key) => key.name.to_string(),
             Subject::Server(name) | Subject::Route { name, .. } => name.clone(),

@@ -53,13 +53,17 @@ pub enum RestorePhase<'a> {
 }
 
 impl PendingRestore {
-    pub fn phase(&self) -> RestorePhase<'_> {
-        let is_repeated = match self.cause {
+    /// Whether a failed attempt is followed by another one.
+    pub fn is_repeated(&self) -> bool {
+        match self.cause {
             RestoreCause::LostHost | RestoreCause::LostCluster | RestoreCause::Unattended => true,
             RestoreCause::Request | RestoreCause::InPlace => false,
-        };
+        }
+    }
+
+    pub fn phase(&self) -> RestorePhase<'_> {
         match (&self.failure, self.fetched_on) {
-            (Some(failure), _) if !is_repeated => RestorePhase::Ended(failure),
+            (Some(failure), _) if !self.is_repeated() => RestorePhase::Ended(failure),
             (_, Some(node)) => RestorePhase::Fetched(node),
             (Some(failure), None) => RestorePhase::Retrying(failure),
             (None, None) => RestorePhase::Fetching,

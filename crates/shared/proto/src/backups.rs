@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use model::{
     AfterRestore, BackupDestination, BackupDetails, BackupFailure, BackupPolicy, BackupRecord, BackupStorage,
-    ClusterId, CopyId, Generation, Lineage, NodeId, PendingRestore, ReplicaId, Retention, RevisionNumber,
-    RunningReplica, SecretText, ServiceKey, StoredBackup, Timestamp, Version,
+    ClusterId, CopyId, Generation, Lineage, Millis, NodeId, PendingRestore, ReplicaId, Retention,
+    RevisionNumber, RunningReplica, SecretText, ServiceKey, StoredBackup, Timestamp, Version,
 };
 
 use crate::{
@@ -57,6 +57,7 @@ table::conversions! {
         is_of_preview: same,
         is_frequent: same,
         changed: same,
+        added_bytes: same,
     }
     StoredBackup as v1::StoredBackup {
         id: same,
@@ -94,7 +95,16 @@ table::conversions! {
         was_lost: same,
         verified_at as verified_at_unix_ms: optional_newtype(Timestamp),
         last_contact as last_contact_unix_ms: optional_newtype(Timestamp),
+        counted: optional,
+        declines_recovery: same,
+        uploads: unless_default,
     }
+    model::CountedAge as v1::CountedAge {
+        age as age_ms: newtype(Millis),
+        until as until_unix_ms: newtype(Timestamp),
+        grows: same,
+    }
+    model::Uploads as v1::Uploads { bytes: same, within as within_ms: newtype(Millis) }
     RunningReplica as v1::running_replicas::Running {
         id: newtype(ReplicaId),
         service: required,

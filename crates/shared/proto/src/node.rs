@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Bytes, HostFacts, HostFeature, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, ReplicaRange,
-    Scheduling, Settings, Timestamp, Version,
+    Bytes, HostFacts, HostFeature, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, Reboot,
+    ReplicaRange, Scheduling, Settings, Timestamp, Version,
 };
 
 use crate::{field, table, v1};
@@ -46,9 +46,33 @@ table::conversions! {
         scheduling: oneof,
         ssh_address: same,
         down_since as down_since_unix_ms: optional_newtype(Timestamp),
+        disk_failure: optional,
+        reboot: optional,
         registered_at as registered_at_unix_ms: newtype(Timestamp),
         version: newtype(Version),
         subnet: with(|subnet| subnet.map(Into::into), |wire| field::optional(wire, "subnet")?),
+    }
+    model::DiskFailure as v1::DiskFailure { disk: value(v1::Disk), since as since_unix_ms: newtype(Timestamp) }
+}
+
+table::enums! {
+    Disk { Own, Volumes, Both }
+}
+
+impl From<&Reboot> for v1::Reboot {
+    fn from(reboot: &Reboot) -> Self {
+        match reboot {
+            Reboot::Due { since } => v1::Reboot { due_since_unix_ms: Some(since.0) },
+            Reboot::Over => v1::Reboot { due_since_unix_ms: None },
+        }
+    }
+}
+
+impl TryFrom<v1::Reboot> for Reboot {
+    type Error = crate::DecodeError;
+
+    fn try_from(wire: v1::Reboot) -> Result<Self, Self::Error> {
+        Ok(wire.due_since_unix_ms.map_or(Reboot::Over, |since| Reboot::Due { since: Timestamp(since) }))
     }
 }
 

@@ -46,6 +46,7 @@ table::oneofs! {
         Job(key: message) => Job in "job",
         Route { service: named("route", required), name: same } => Route(NamedRoute),
         Volume(key: message) => Volume in "volume",
+        Project(name: parsed) => Project in "project",
         Receiver(key: message) => Receiver in "receiver",
         Token(name: parsed) => Token in "token",
         _ => Cluster,

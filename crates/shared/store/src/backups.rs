@@ -7,9 +7,9 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    BackupDestination, BackupRecord, BackupSubject, Digest, FeatureLevel, ImageRef, NodeId, PendingRestore,
-    Replica, ReplicaTemplate, RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version,
-    VolumeKey,
+    BackupDestination, BackupRecord, BackupSubject, CountedAge, Digest, FeatureLevel, ImageRef, NodeId,
+    PendingRestore, Replica, ReplicaTemplate, RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp,
+    Version, VolumeKey,
 };
 
 use crate::{State, image_needs::revision_images};
@@ -47,6 +47,11 @@ pub enum BackupChange {
         restores: BTreeMap<BackupSubject, PendingRestore>,
         lost: Option<NodeId>,
     },
+    /// Records the copies that a node is about to fill for the restores with these ids. They expire unless they are used.
+    Fetch {
+        ids: BTreeMap<BackupSubject, u64>,
+        node: NodeId,
+    },
     /// Records an attempt for the restores with these ids. After a success, their volumes change to the new copies.
     Restored {
         ids: BTreeMap<BackupSubject, u64>,
@@ -72,6 +77,10 @@ impl BackupChange {
         let is_newer = match self {
             BackupChange::Configure { destination } => return of_destination(destination.as_ref()),
             BackupChange::Import { part } => return of_destination(part.backups.destination()),
+            BackupChange::Fetch { .. } => return FeatureLevel::GOVERNING_RELEASES,
+            BackupChange::Ended { backup: Some(backup), .. } if backup.details.added_bytes > 0 => {
+                return FeatureLevel::GOVERNING_RELEASES;
+            }
             BackupChange::Ended { backup, .. } => {
                 backup.as_ref().is_some_and(|backup| backup.details != Default::default())
             }
@@ -132,6 +141,8 @@ impl Backups {
             let record = self.record_mut(subject);
             record.verified_at = record.verified_at.and_then(&change);
             record.last_contact = record.last_contact.and_then(&change);
+            record.counted =
+                record.counted.and_then(|it| Some(CountedAge { until: change(it.until)?, ..it }));
         }
     }
 

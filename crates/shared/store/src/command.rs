@@ -341,6 +341,12 @@ pub enum NodeChange {
     Ssh {
         address: String,
     },
+    /// Records the agent's report about its disks.
+    Disk {
+        failed: Option<model::Disk>,
+    },
+    /// Sets [`Node::reboot`], if the node is drained.
+    Reboot(model::Reboot),
     /// Removes the node with its replicas. Unless forced, the node must be down or drained.
     Remove {
         force: bool,
@@ -355,6 +361,7 @@ impl NodeChange {
             }
             NodeChange::Drain { moves_volumes: true, .. } => FeatureLevel::MOVING_DRAINS,
             NodeChange::Ssh { .. } => FeatureLevel::SSH_ACCESS,
+            NodeChange::Disk { .. } | NodeChange::Reboot(_) => FeatureLevel::GOVERNING_RELEASES,
             NodeChange::Down { .. }
             | NodeChange::Up
             | NodeChange::Cordon { .. }

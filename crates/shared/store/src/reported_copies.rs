@@ -160,6 +160,13 @@ impl<'a> ReportedCopies<'a> {
     /// Returns the replicas that may write to the current copies of these volumes, now or once their nodes start them.
     /// Replicas with other copies can stay in the state for long, such as those on the lost target of an earlier transfer.
     pub fn writers<'k>(self, volumes: impl IntoIterator<Item = &'k VolumeKey>) -> Vec<&'a Replica> {
+        let mut users = self.users(volumes);
+        users.retain(|replica| replica.desired != Desired::Prepared);
+        users
+    }
+
+    /// Like [`ReportedCopies::writers`], with the replicas that are only prepared.
+    pub fn users<'k>(self, volumes: impl IntoIterator<Item = &'k VolumeKey>) -> Vec<&'a Replica> {
         let volumes = volumes.into_iter().filter_map(|key| self.state.volumes().get(key));
         let users = volumes.flat_map(|volume| {
             let there = self.state.replicas_on(volume.current.node);
@@ -167,10 +174,7 @@ impl<'a> ReportedCopies<'a> {
         });
         let has_ended =
             |replica: &Replica| self.observed.replica(replica.id).is_some_and(|seen| seen.has_ended());
-        users
-            .map(|replica| &**replica)
-            .filter(|one| one.desired != Desired::Prepared && !has_ended(one))
-            .collect()
+        users.map(|replica| &**replica).filter(|one| !has_ended(one)).collect()
     }
 
     /// Names a run that has to end before one of these volumes can change to another copy, such as "run 3 of job work".

@@ -43,6 +43,11 @@ impl State {
                 .nodes
                 .values()
                 .any(|node| has_deadline(&node.scheduling) || node.down_since.is_some_and(may_return))
+            || self
+                .nodes
+                .values()
+                .filter_map(|node| node.disk_failure)
+                .any(|it| may_return(it.since + self.settings.node_lost_after))
     }
 
     /// Returns whether a rollout waits for a migration whose attempt may still be given up for not starting.

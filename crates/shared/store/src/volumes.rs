@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    CopyId, CopyRole, Desired, FeatureLevel, KeptCopy, Name, Node, NodeId, Replica, ReplicaTemplate,
+    CopyId, CopyRole, Desired, FeatureLevel, KeptCopy, Name, Node, NodeId, Reboot, Replica, ReplicaTemplate,
     Scheduling, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy,
     VolumeGeneration, VolumeKey, VolumeUse,
 };
@@ -57,6 +57,8 @@ pub enum VolumeChange {
     Heard { node: NodeId },
     /// Notes a contact after the cluster's clock has stood still. The backups become as old as `wall` makes them.
     HeardAfterPause { node: NodeId, wall: Timestamp },
+    /// Notes a time in which the host of a node was off. The backups of its volumes have not aged in it.
+    WasOff { node: NodeId, from: Timestamp, until: Timestamp },
 }
 
 impl VolumeChange {
@@ -78,6 +80,7 @@ impl VolumeChange {
             VolumeChange::Heard { .. } | VolumeChange::HeardAfterPause { .. } => {
                 FeatureLevel::PROJECT_FAILOVER
             }
+            VolumeChange::WasOff { .. } => FeatureLevel::GOVERNING_RELEASES,
             VolumeChange::Retire { .. } => FeatureLevel::RECOVERY,
             VolumeChange::Empty { .. } | VolumeChange::Lead { .. } => FeatureLevel::FAILOVER,
             VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
@@ -273,13 +276,19 @@ impl State {
     }
 
     /// Whether a replica may start on a node with its data although the node is cordoned or drained: its predecessor was
-    /// stopped for a transfer that then failed.
+    /// stopped for a reboot, or for a transfer that then failed.
     pub fn may_return_to(&self, replica: &Replica, node: &Node, now: Timestamp) -> bool {
-        let Some(transfer) = self.transfer_for(replica) else { return false };
-        let TransferPhase::Failed { at: failed_at, .. } = transfer.phase else { return false };
+        let follows_transfer = self.transfer_for(replica).is_some_and(|transfer| {
+            let TransferPhase::Failed { at: failed_at, .. } = transfer.phase else { return false };
+            !matches!(node.scheduling, Scheduling::Cordoned { since, .. } if since > failed_at)
+                && self.volumes.sources(transfer).any(|volume| volume.current.node == node.info.id)
+        });
+        let follows_reboot = node.reboot == Some(Reboot::Over)
+            && replica.run.is_none()
+            && self.template_of(replica).is_some_and(|template| template.failover.is_some());
         let takes_it_back = match node.scheduling {
             Scheduling::Open => false,
-            Scheduling::Cordoned { since, .. } => since <= failed_at,
+            Scheduling::Cordoned { .. } => true,
             Scheduling::Draining { deadline, .. } => deadline.is_none_or(|deadline| now < deadline),
         };
         // With shared volumes, a drain starts the successor first. It would replace its predecessor again and again.
@@ -294,7 +303,7 @@ impl State {
         self.level >= FeatureLevel::COPY_REPORTS
             && replica.desired == Desired::Running
             && takes_it_back
-            && self.volumes.sources(transfer).any(|volume| volume.current.node == node.info.id)
+            && (follows_transfer || follows_reboot)
             && !is_surplus()
     }
 }

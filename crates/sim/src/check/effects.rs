@@ -105,6 +105,10 @@ effects! {
             state.node(*node).is_some_and(|it| !it.scheduling.is_open()),
         Request::Node { node, request: NodeRequest::Uncordon } =>
             state.node(*node).is_some_and(|it| it.scheduling.is_open()),
+        Request::Node { node, request: NodeRequest::PrepareReboot | NodeRequest::CancelReboot } =>
+            state.node(*node).is_some_and(|it| it.reboot.is_some() || it.scheduling.is_open()),
+        Request::Backup(BackupChange::Fetch { ids, node }) => ids.iter()
+            .all(|(_, id)| state.volumes().expiry_of(model::CopyId(id ^ node.0)).is_some()),
         Request::Node { node, request: NodeRequest::Drain { .. } } =>
             state.node(*node).is_some_and(|it| matches!(it.scheduling, Scheduling::Draining { .. })),
         Request::Node { node, request: NodeRequest::Label { set, unset } } => state.node(*node).is_some_and(|it| {

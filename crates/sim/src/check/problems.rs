@@ -26,8 +26,10 @@ impl World {
                 format!("{key}: {:?}, waiting on {:?}; found {found:?}", rollout.phase, view.waiting_on(key));
             return Some(("a lasting outage has a problem", detail));
         }
-        let is_named =
-            |key: &&VolumeKey| found.iter().any(|it| it.subject == Subject::Volume((*key).clone()));
+        let is_named = |key: &&VolumeKey| {
+            let subjects = [Subject::Volume((*key).clone()), Subject::Project(key.namespace.clone())];
+            found.iter().any(|it| subjects.contains(&it.subject))
+        };
         if let Some(key) = self.volumes_with_left_writes(&view.state).find(|key| !is_named(key)) {
             return Some(("the writes that a recovery has left are a problem", key.to_string()));
         }
@@ -70,6 +72,13 @@ impl World {
                 if self.volumes_with_left_writes(&view.state).any(|recovered| recovered == key) =>
             {
                 true
+            }
+            (ProblemKind::FailoverRecovered, _) => {
+                self.volumes_with_left_writes(&view.state).next().is_some()
+            }
+            (ProblemKind::FailoverStuck, _) => view.state.backups().restores().next().is_some(),
+            (ProblemKind::FailoverUnprotected, _) => {
+                self.backups.was_restored() || self.nodes.iter().any(|node| node.removed_from.is_some())
             }
             // `unsettled_backups` checks that no node can make such a restore.
             (ProblemKind::VolumeData, Subject::Volume(key))

@@ -20,8 +20,13 @@ const AGE_MARGIN: Millis = Millis(5_000);
 
 impl World {
     pub(crate) fn begin_absence(&mut self, of: Holder, absence: Absence) {
-        let Some(node) = self.node_of(of).filter(|_| self.awaited_node.is_none()) else { return };
+        let Some(node) =
+            self.node_of(of).filter(|_| self.awaited_node.is_none() && self.failovers.rebooting.is_none())
+        else {
+            return;
+        };
         self.cx.log(format_args!("node {node}: is the host of this fault"));
+        self.note_forecast(node);
         match absence {
             Absence::Partition { lasts } => self.partition(node, lasts),
             Absence::LongPartition => {
@@ -32,6 +37,21 @@ impl World {
                 self.awaited_node = (removed_after.is_none() && self.can_leave(node)).then_some(node);
                 self.lose_host(node, removed_after.unwrap_or_default());
             }
+            Absence::DiskFailure { lasts } => {
+                self.awaited_node = (lasts.is_none() && self.can_leave(node)).then_some(node);
+                let until_left = self.plan.calm_at.since(self.cx.now) + RETURN_WITHIN + RETURN_WITHIN;
+                let lasts = lasts.or(self.awaited_node.map(|_| until_left)).unwrap_or(Millis(40_000));
+                let (now, earlier) = (self.cx.now, self.nodes[node].disk_failure.take());
+                // Heartbeats may not show a short recovery between two failures.
+                let (ongoing, over) = match earlier {
+                    Some(earlier) if now < earlier.end + AGE_MARGIN => (Some(earlier.start), None),
+                    other => (None, other),
+                };
+                self.failovers.earlier_disk_failures.extend(over.map(|failure| (node, failure)));
+                self.nodes[node].disk_failure = Some(ongoing.unwrap_or(now)..now + lasts);
+                self.plan.gentle = false;
+            }
+            Absence::DeathInReboot => self.begin_reboot(node),
             Absence::Reboot | Absence::Death { .. } => {
                 self.reboot(node);
                 // Servers count the replicas of the host as available until they know better.
@@ -77,6 +97,7 @@ impl World {
     }
 
     pub(super) fn check_return(&mut self) {
+        self.check_failover();
         let (Some(node), Some(key)) = (self.awaited_node, &self.plan.database) else { return };
         let Some(state) = self.logs.state_at(self.agreement.newest()) else { return };
         let is_back =
@@ -86,6 +107,10 @@ impl World {
             None => {
                 self.cx.log(format_args!("{key} has returned without node {node}"));
                 (self.awaited_node, self.nodes[node].unreachable_until) = (None, self.cx.now);
+                self.nodes[node]
+                    .disk_failure
+                    .iter_mut()
+                    .for_each(|failure| failure.end = failure.end.min(self.cx.now));
             }
             Some(slot) if self.cx.now > self.plan.calm_at + RETURN_WITHIN => {
                 let view = self.leading().and_then(|leader| self.servers[leader].published.as_ref());
@@ -105,9 +130,29 @@ impl World {
             let stated =
                 before.mounting_services(&volume.key).filter_map(|it| before.recover_after(it)).max();
             let heard_at = self.servers[decider].heard_at(volume.current.node);
+            let host = self.nodes.iter().find(|node| node.info.id == volume.current.node);
+            let failure = host.and_then(|host| host.disk_failure.as_ref());
+            let has_failed = before.node(volume.current.node).is_some_and(|node| node.disk_failure.is_some());
+            let heard_at =
+                failure.filter(|_| has_failed).map_or(heard_at, |failure| heard_at.min(failure.start));
             let failover = before.failover_of(&volume.key);
             let stated = failover.map(|failover| failover.after).or(stated);
-            let age = self.backed_up_at(before, &volume.key).map(|at| heard_at.since(at));
+            let last_write =
+                self.volumes.last_write(volume.current.id).map_or(heard_at, |at| at.min(heard_at));
+            let age = self.backed_up_at(before, &volume.key).map(|at| {
+                // A restored copy has the age that its backup had on the earlier node.
+                let holds = |node: &usize| volume.copies().any(|copy| copy.node == self.nodes[*node].info.id);
+                let latest = self
+                    .nodes
+                    .iter()
+                    .enumerate()
+                    .filter_map(|(node, it)| Some((node, it.disk_failure.clone()?)));
+                let all = self.failovers.earlier_disk_failures.iter().cloned().chain(latest);
+                let failures = all.filter(|(node, _)| holds(node)).map(|(_, failure)| failure);
+                let unwritable: u64 =
+                    failures.map(|it| it.end.min(last_write).since(it.start.max(at)).0).sum();
+                Millis(last_write.since(at).0.saturating_sub(unwritable))
+            });
             if failover
                 .is_some_and(|failover| age.is_none_or(|age| age > failover.max_backup_age + AGE_MARGIN))
             {

@@ -1,4 +1,4 @@
-//! The parts of a plan in which the hosts of a database reboot, are cut off, or die. The database has members, or it is an
+//! The parts of a plan in which the hosts of a database reboot, are cut off, lose a disk, or die. The database has members, or it is an
 //! ordinary service that returns to its last backup, by `recoverAfter` or `failover`. These parts
 //! follow the rest of the plan.
 
@@ -33,6 +33,12 @@ pub(crate) enum Absence {
     },
     /// It ends when the database runs on other hosts.
     LongPartition,
+    /// The disk of the volumes fails, and the agent lives. `None`: until the database runs on other hosts.
+    DiskFailure {
+        lasts: Option<Millis>,
+    },
+    /// The host does not return from `wharf host reboot`.
+    DeathInReboot,
     /// A user removes the node after this time. `None`: when the database runs on other hosts.
     Death {
         removed_after: Option<Millis>,
@@ -48,6 +54,14 @@ pub(super) fn generator(seed: u64) -> Option<Random> {
 /// Whether the plan of a seed can end with the loss of a database's host.
 pub fn has_host_losses(seed: u64) -> bool {
     generator(seed).is_some()
+}
+
+/// Whether a disk fails in the plan of a seed, or a host dies in its reboot.
+pub fn has_unclean_losses(seed: u64) -> bool {
+    let is_unclean = |(_, fault): &(_, Fault)| {
+        matches!(fault, Fault::Absence { absence: Absence::DiskFailure { .. } | Absence::DeathInReboot, .. })
+    };
+    has_host_losses(seed) && Plan::draw(seed).faults.iter().any(is_unclean)
 }
 
 impl Plan {
@@ -94,7 +108,8 @@ impl Plan {
             }
             spec.template.main.mounts.push(uploads);
         }
-        if self.servers >= 3 && !random.one_in(3) {
+        let has_failover = self.servers >= 3 && !random.one_in(3);
+        if has_failover {
             let after = Millis::from_secs(random.pick(&[15, 20, 30]));
             spec.template.failover = Some(Failover { after, max_backup_age: Millis(30_000) });
         } else {
@@ -111,7 +126,24 @@ impl Plan {
         let prune = BackupChange::Request { subjects: vec![BackupSubject::Prune] };
         let at = self.calm_at + random.millis(0, 10_000);
         self.requests.push((at, UserRequest::Plain(Request::Backup(prune))));
+        let first = self.faults.len();
         self.add_absences(&[Holder::FirstVolume], true, random);
+        if has_failover && random.one_in(2) {
+            self.make_unclean(first, random);
+        }
+    }
+
+    /// Lets the disk fail in place of each partition from a fault on, or the host die in its reboot.
+    fn make_unclean(&mut self, first: usize, random: &mut Random) {
+        for (_, fault) in &mut self.faults[first..] {
+            let Fault::Absence { absence, .. } = fault else { continue };
+            *absence = match *absence {
+                Absence::Partition { lasts } => Absence::DiskFailure { lasts: Some(lasts) },
+                Absence::Death { .. } if random.one_in(2) => Absence::DeathInReboot,
+                Absence::LongPartition | Absence::Death { .. } => Absence::DiskFailure { lasts: None },
+                other => other,
+            };
+        }
     }
 
     /// `recovers`: whether the database leaves a lost host by itself within seconds.

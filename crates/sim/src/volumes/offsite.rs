@@ -58,7 +58,10 @@ impl World {
             ending.drain(..).for_each(|(task, has_succeeded)| planner.end(&task, has_succeeded));
         }
         let due: Vec<Task> = running.extract_if(.., |_| !self.cx.random.one_in(4)).collect();
-        running.extend(planner.begin(ReportedCopies { state: &view.state, observed: &view.observed }, now));
+        let begun = planner.begin(ReportedCopies { state: &view.state, observed: &view.observed }, now);
+        let announcements = Vec::from_iter(begun.iter().filter_map(Task::announcement));
+        running.extend(begun);
+        announcements.into_iter().for_each(|it| self.user_asks_now(UserRequest::Plain(Request::Backup(it))));
         for task in due {
             let result = task.is_wanted(&view.state).then(|| self.run_backup_task(&task, &view)).flatten();
             self.volumes.offsite.ending.push((task.clone(), matches!(result, Some(Ok(_)))));
@@ -81,7 +84,19 @@ impl World {
         };
         let node = self.nodes.iter().position(|node| node.info.id == id)?;
         self.connected_server(node, Millis::ZERO)?;
+        if self.nodes[node].disk_failure.as_ref().is_some_and(|failure| failure.contains(&self.cx.now)) {
+            return Some(Err("503".to_owned()));
+        }
         match &task.work {
+            // The leader awaits the announcement of a restore, and repeats the task if that has failed.
+            Work::Restore(restores)
+                if task.announcement().is_some()
+                    && restores
+                        .values()
+                        .any(|it| view.state.volumes().expiry_of(it.copy_on(id)).is_none()) =>
+            {
+                return None;
+            }
             Work::Save(backup) => return Some(Ok(self.store_backup(task, backup))),
             Work::Prune => self.prune(view),
             Work::Check => {}

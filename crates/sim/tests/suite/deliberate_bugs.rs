@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use sim::{
-    Bug, Detail, has_further_workloads, has_host_losses, has_shared_volumes, has_stages, is_of_team, run,
-    shrink,
+    Bug, Detail, has_further_workloads, has_host_losses, has_shared_volumes, has_stages, has_unclean_losses,
+    is_of_team, run, shrink,
 };
 
 /// The number of seeds within which each bug must be detected.
@@ -35,7 +35,8 @@ const OF_REQUESTS: [(Bug, &str); 9] = [
 ];
 
 /// The bugs that concern the lost hosts of databases and their primaries, with the rules that have to detect them.
-const OF_DATABASES: [(Bug, &str); 5] = [
+const OF_DATABASES: [(Bug, &str); 6] = [
+    (Bug::HideFailedDisk, "a project fails over, or says why not"),
     (Bug::ForgetRecovery, "a database leaves a lost host without a person"),
     (Bug::IgnoreFence, "a recovered volume has no writer on its lost host"),
     (Bug::HideRole, "updates stop the primary last"),
@@ -165,6 +166,7 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
         let mut seeds: Vec<u64> = (0..SEEDS).collect();
         seeds.sort_by_key(|seed| match concerns_stages(bug) {
             true => !has_stages(*seed),
+            false if bug == Bug::HideFailedDisk => !has_unclean_losses(*seed),
             false if concerns_databases(bug) => !has_host_losses(*seed),
             false if concerns_teams(bug) => !is_of_team(*seed),
             false if bug == Bug::IgnoreStopFirst => !has_shared_volumes(*seed),

@@ -155,7 +155,9 @@ pub fn container_state(state: &ContainerState) -> &'static str {
 
 /// The readiness of a node, with its scheduling state if it gets no new replicas: `ready`, `down,drained`.
 pub fn node_state(found: &NodeView) -> String {
-    let words: Vec<&str> = [found.readiness.as_str()].into_iter().chain(scheduling(found)).collect();
+    let disk = found.node.disk_failure.map(|_| "disk-failed");
+    let words: Vec<&str> =
+        [found.readiness.as_str()].into_iter().chain(disk).chain(scheduling(found)).collect();
     words.join(",")
 }
 

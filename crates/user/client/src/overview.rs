@@ -21,6 +21,8 @@ pub struct Overview {
     pub workloads: Vec<Workload>,
     /// The last release of the namespaces with the latest ones, the newest first.
     pub releases: Vec<model::Release>,
+    /// The namespaces whose volumes with `failover` would all fail over now.
+    pub protected: Vec<String>,
     pub nodes: v1::HostCount,
     pub servers: v1::HostCount,
     /// The time of the server's clock.
@@ -85,7 +87,7 @@ async fn query(client: &mut Client, request: v1::GetOverviewRequest) -> Result<O
     }
 }
 
-/// Completes when a server says that it has no leader.
+/// Completes when no server that answers has a leader.
 async fn without_leader(
     mut client: Client,
     request: v1::GetOverviewRequest,
@@ -97,6 +99,7 @@ async fn without_leader(
         // The request to the leader reports errors.
         if let Ok(answer) = client.get_overview(stale).await
             && answer.get_ref().problems.iter().any(|problem| problem.kind == ProblemKind::NoLeader.as_str())
+            && !client.switch_to_server_with_leader().await
         {
             return answer;
         }
@@ -120,6 +123,7 @@ impl Overview {
             is_complete: answer.is_complete,
             workloads: answer.workloads.into_iter().map(Workload::read).collect::<Result<_, _>>()?,
             releases: answer.releases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            protected: answer.protected,
             nodes: answer.nodes.unwrap_or_default(),
             servers: answer.servers.unwrap_or_default(),
             now: Timestamp(answer.now_unix_ms),

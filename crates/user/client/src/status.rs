@@ -118,6 +118,13 @@ pub struct EventView {
 }
 
 impl ClusterStatus {
+    /// Whether a service with `failover` mounts a volume.
+    pub fn fails_over(&self, volume: &model::VolumeKey) -> bool {
+        let near = self.services.iter().filter(|found| found.service.key.namespace == volume.namespace);
+        let mut templates = near.map(|found| &found.service.spec.template);
+        templates.any(|template| template.failover.is_some() && template.volumes().contains(&volume.name))
+    }
+
     pub fn read(response: v1::StatusResponse) -> Result<ClusterStatus, Error> {
         let mut nodes: Vec<NodeView> = all(response.nodes, NodeView::read)?;
         nodes.sort_by(|one, other| by_name(one.name(), other.name()));

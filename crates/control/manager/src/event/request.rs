@@ -128,6 +128,9 @@ pub enum NodeRequest {
         reason: Option<String>,
     },
     Uncordon,
+    /// See [`model::Reboot`].
+    PrepareReboot,
+    CancelReboot,
     /// Cordons the node and replaces its replicas elsewhere. Replicas that still run after `within` are stopped without
     /// a replacement.
     Drain {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use data_planner::{
     Now,
-    losses::{self, Remedy},
+    losses::{self, Prospect, Remedy},
     members::ready_members,
 };
 use model::{
@@ -194,16 +194,20 @@ impl<'a> Loss<'a> {
     /// Describes how the volumes of a service are replaced elsewhere. `None` if it has not asked for that.
     fn recovery(&self, service: &Service) -> Option<Result<String, String>> {
         let View { state, observed, .. } = self.view;
-        let stated = state.recover_after(service).filter(|_| !service.spec.has_members())?;
-        let after = roughly(state.settings().node_lost_after + stated);
+        state.recover_after(service).filter(|_| !service.spec.has_members())?;
         let lost = state.replicas_on(self.node?).find(|it| it.service == service.key && it.fills_slot())?;
         let volume = state.volumes().get(&state.volume_uses(lost).pop()?.key)?;
         let cluster = ReportedCopies { state, observed };
-        Some(match (losses::remedy(cluster, volume, self.now), losses::other_node(cluster, volume)) {
+        let after = roughly(state.settings().node_lost_after + losses::waiting_time(cluster, volume)?);
+        Some(match losses::prospect(cluster, volume, self.now)? {
             _ if !self.has_quorum => Err("there is no quorum".to_owned()),
-            (Err(obstacle), _) | (_, Err(obstacle)) => Err(obstacle.to_string()),
-            (Ok(Remedy::Empty(_)), Ok(_)) => Ok(format!("begins empty after {after}")),
-            (Ok(Remedy::Restore(recovery)), Ok(_)) => {
+            Prospect::Intact(Err(obstacle)) | Prospect::Blocked { obstacle, .. } => Err(obstacle.to_string()),
+            Prospect::Restoring(Some(failure)) => Err(format!("its restore has failed: {}", failure.reason)),
+            Prospect::Waiting(_) | Prospect::Stopping(_) | Prospect::Due(_) | Prospect::Restoring(None) => {
+                Ok("is failing over already".to_owned())
+            }
+            Prospect::Intact(Ok(Remedy::Empty(_))) => Ok(format!("begins empty after {after}")),
+            Prospect::Intact(Ok(Remedy::Restore(recovery))) => {
                 let backups = recovery.0.values().filter_map(|(_, backup)| *backup);
                 let bytes: u64 = BTreeMap::from_iter(backups.map(|it| (&it.id, it.bytes))).values().sum();
                 let restore = roughly(Millis::from_secs(bytes.div_ceil(RESTORE_SPEED * 1_000_000)));

@@ -45,6 +45,12 @@ impl<C: Codec> Manager<C> {
             if let Some(ago) = usage.health.symptoms.booted_ago.take() {
                 let at = Timestamp(now.0.saturating_sub(ago.0));
                 self.observed.change_if(|observed| observed.set_boot(node, at));
+                if let Some(off_for) = usage.health.symptoms.off_for {
+                    self.note_time_off(now, node, at, off_for);
+                }
+            }
+            if usage.health.symptoms.are_disks_probed {
+                self.note_disk(now, node, usage.health.symptoms.failed_disk);
             }
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }

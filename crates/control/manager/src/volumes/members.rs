@@ -1,16 +1,12 @@
-//! The leader's part in the volumes of members and of lost nodes: it replaces them, and holds members back that must not
-//! start yet. `data_planner::losses` has the decisions.
+//! The leader's part in the volumes of members: it notes which one has all the data, and holds members back that must not
+//! start yet.
 
-use data_planner::{
-    Now,
-    losses::{self, Remedy},
-    members::{latest_slot, new_lead, ready_members},
-};
-use model::{Replica, RestoreCause, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
-use store::{BackupChange, Command, ReportedCopies, State, VolumeChange};
+use data_planner::members::{latest_slot, new_lead, ready_members};
+use model::{Replica, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
+use store::{ReportedCopies, State, VolumeChange};
 
 use super::explain_conflict;
-use crate::{Codec, Manager, RequestError, proposals::Origin};
+use crate::{Codec, Manager, RequestError};
 
 impl<C: Codec> Manager<C> {
     /// Stores which member of each group has all the data, because nobody can say that once they have stopped.
@@ -19,34 +15,6 @@ impl<C: Codec> Manager<C> {
         let groups = cluster.state.services().filter(|service| service.spec.has_members());
         for volume in Vec::from_iter(groups.filter_map(|service| new_lead(cluster, service))) {
             self.change_volumes(now, VolumeChange::Lead { volume });
-        }
-    }
-
-    /// Replaces the volumes whose nodes have been lost for long enough.
-    pub(super) fn replace_lost_volumes(&mut self, now: Timestamp) {
-        for key in self.proposed_state().clone().volumes().iter().map(|volume| &volume.key) {
-            // An earlier step may have replaced it together with another volume.
-            let (cluster, mut ids) = (self.proposed_copies(), self.ids.clone());
-            let Some(volume) = cluster.state.volumes().get(key) else { continue };
-            if losses::due_at(cluster, volume).is_none_or(|due| now < due) {
-                continue;
-            }
-            let command = match losses::remedy(cluster, volume, Now { cluster: now, wall: self.clock.wall() })
-            {
-                Ok(Remedy::Empty(node)) => {
-                    Command::Volumes { change: VolumeChange::Empty { volume: key.clone(), node }, at: now }
-                }
-                Ok(Remedy::Restore(recovery)) => {
-                    let restores = recovery.restores(cluster.state, RestoreCause::Unattended, None, &mut ids);
-                    Command::Backups { change: BackupChange::Restore { restores, lost: None }, at: now }
-                }
-                // The problems of the cluster name the obstacle.
-                Err(_) => continue,
-            };
-            self.ids = ids;
-            if let Err(error) = self.propose_command(command, Origin::Internal) {
-                tracing::debug!(%error, "a lost volume could not be replaced; the next tick tries again");
-            }
         }
     }
 }

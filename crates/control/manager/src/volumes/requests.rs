@@ -97,7 +97,8 @@ impl<C: Codec> Manager<C> {
             |copy: &VolumeCopy| self.observed.is_ready(copy.node) && !state.volumes().is_unwanted(*copy);
         let found = copies.held(&volume).find(|(copy, _)| copy.id == id && is_usable(copy));
         let (copy, held) = found.ok_or_else(|| VolumeError::NoCopy { volume: volume.clone(), copy: id })?;
-        if let Some(problem) = held.problem.clone() {
+        let failure = state.node(copy.node).and_then(|node| node.volumes_fail_since());
+        if let Some(problem) = held.problem.clone().or(failure.map(|_| "its disk has failed".to_owned())) {
             return Err(VolumeError::Unusable { volume, copy: id, problem }.into());
         }
         if held.is_partial || state.volumes().is_incoming(id) {

@@ -211,6 +211,14 @@ impl Agent {
                 symptoms: model::Symptoms {
                     booted_ago: seconds("booted="),
                     off_for: seconds("off="),
+                    are_disks_probed: !facts.contains(&"unprobed"),
+                    failed_disk: [
+                        ("broken", model::Disk::Both),
+                        ("broken-own", model::Disk::Own),
+                        ("broken-volumes", model::Disk::Volumes),
+                    ]
+                    .into_iter()
+                    .find_map(|(fact, disk)| facts.contains(&fact).then_some(disk)),
                     unreachable: Vec::from_iter(number("unreachable=n").map(|id| model::NodeId(id.into()))),
                     ..Default::default()
                 },

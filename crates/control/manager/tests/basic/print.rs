@@ -298,6 +298,8 @@ fn node_change(change: &NodeChange) -> String {
             let set = set.iter().map(|(key, value)| format!("{key}={value}"));
             format!("labelled {}", join(set.chain(unset.iter().map(|key| format!("{key}-")))))
         }
+        NodeChange::Disk { failed } => format!("has the failed disk {failed:?}"),
+        NodeChange::Reboot(reboot) => format!("has the reboot {reboot:?}"),
         NodeChange::Ssh { address } => format!("is at {address}"),
         NodeChange::Remove { force } => format!("removed{}", if *force { " by force" } else { "" }),
     }

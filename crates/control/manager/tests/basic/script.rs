@@ -56,8 +56,8 @@
 //! problems                  discards the output so far, and prints the problems that the leader finds
 //! n1 restarts web.1@1 [oom] an agent reports that the container has ended and runs again
 //! n1 loses web.1@1          an agent reports that a process was OOM killed, and its container still runs
-//! n1 uses [disk=100] [volumes=100] [full] [obstacle] [overdue]    an agent reports its free space in MiB, that its
-//!                           volumes are at their limits, a firewall, or an overdue certificate
+//! n1 uses [disk=100] [volumes=100] [full] [obstacle] [overdue] [broken[-own|-volumes]]    an agent reports its free space in
+//!                           MiB, that its volumes are at their limits, a firewall, an overdue certificate, or a failed disk
 //! show                      prints the last published view of the leader
 //! name hello:latest         prints whether a new leader would resolve this image name in the same way
 //! ```

@@ -6,6 +6,7 @@ mod folders;
 mod frequent_backups;
 mod members;
 mod recoveries;
+mod unclean_losses;
 
 use manager::{Request, RequestId, View, VolumeRequest, drain};
 use model::{

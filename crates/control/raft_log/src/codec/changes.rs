@@ -30,6 +30,8 @@ table::oneofs! {
         Label { set: same, unset: each(same) } => Label(node_change::Label),
         Ssh { address: same } => Ssh(node_change::Ssh),
         Remove { force: same } => Remove(node_change::Remove),
+        Disk { failed: optional(value(v1::Disk)) } => Disk(node_change::DiskReport),
+        Reboot(reboot: message) => Reboot in "reboot",
     }
 
     RunStep as run_step::Kind where Owner = WireCodec {
@@ -131,6 +133,11 @@ table::oneofs! {
             above: newtype(VolumeGeneration),
         } => Adopt(volume_change::Adopt) in "adopt",
         ShiftTime { from: newtype(Timestamp) } => ShiftTimeFromUnixMs,
+        WasOff {
+            node: newtype(NodeId),
+            from as from_unix_ms: newtype(Timestamp),
+            until as until_unix_ms: newtype(Timestamp),
+        } => WasOff(volume_change::WasOff) in "was_off",
         Heard { node: newtype(NodeId) } => Heard,
         HeardAfterPause {
             node: newtype(NodeId),
@@ -158,6 +165,7 @@ table::oneofs! {
             wall as wall_unix_ms: newtype(Timestamp),
             failure: same,
         } => Restored(backup_change::Restored),
+        Fetch { ids: map(parsed, same), node: newtype(NodeId) } => Fetch(backup_change::Fetch),
         Vanished { subjects: each(parsed) } => Vanished(v1::BackupSubjects),
         CancelRestores { subjects: each(parsed) } => CancelRestores(v1::BackupSubjects),
         Import {

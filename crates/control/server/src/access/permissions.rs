@@ -162,6 +162,7 @@ fn changed_node(asked: &v1::ChangeNodeRequest) -> Vec<String> {
     let change = asked.change.as_ref().map(|change| match change {
         Change::Cordon(_) => "cordon",
         Change::Uncordon(_) => "uncordon",
+        Change::PrepareReboot(_) => "prepare reboot",
         Change::Label(_) => "label",
         Change::Remove(_) => "remove",
         Change::Drain(_) => "drain",

@@ -73,6 +73,8 @@ fn read(change: Change) -> Result<NodeRequest, Status> {
     Ok(match change {
         Change::Cordon(cordon) => NodeRequest::Cordon { reason: check_reason(cordon.reason)? },
         Change::Uncordon(_) => NodeRequest::Uncordon,
+        Change::PrepareReboot(asked) if asked.is_cancelled => NodeRequest::CancelReboot,
+        Change::PrepareReboot(_) => NodeRequest::PrepareReboot,
         Change::Drain(drain) => NodeRequest::Drain {
             within: drain.within_ms.map(Millis),
             reason: check_reason(drain.reason)?,

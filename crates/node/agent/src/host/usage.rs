@@ -2,6 +2,7 @@
 //!
 //! The modules below have its capacity, its disks, and the history for charts.
 
+mod disk_failure;
 mod disk_use;
 pub(crate) mod history;
 pub(super) mod node;

@@ -2260,6 +2260,11 @@ pub struct Node {
     /// The address at which administrators reach the host: `ssh://USER@HOST[:PORT][/SERVER]`. Since feature level 23.
     #[prost(string, optional, tag = "10")]
     pub ssh_address: ::core::option::Option<::prost::alloc::string::String>,
+    /// Both since feature level 25.
+    #[prost(message, optional, tag = "11")]
+    pub disk_failure: ::core::option::Option<DiskFailure>,
+    #[prost(message, optional, tag = "12")]
+    pub reboot: ::core::option::Option<Reboot>,
     /// Absent if the node is schedulable.
     #[prost(oneof = "node::Scheduling", tags = "6, 7")]
     pub scheduling: ::core::option::Option<node::Scheduling>,
@@ -2293,6 +2298,20 @@ pub mod node {
         #[prost(message, tag = "7")]
         Draining(Draining),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskFailure {
+    #[prost(enumeration = "Disk", tag = "1")]
+    pub disk: i32,
+    #[prost(uint64, tag = "2")]
+    pub since_unix_ms: u64,
+}
+/// The planned reboot of a drained node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reboot {
+    /// Since then, nothing writes to its volumes with `failover`. Absent once these writers may return.
+    #[prost(uint64, optional, tag = "1")]
+    pub due_since_unix_ms: ::core::option::Option<u64>,
 }
 /// The resource usage of a whole host.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3066,6 +3085,12 @@ pub struct Symptoms {
     /// Set while the disk of the images lacks space or inodes.
     #[prost(message, optional, tag = "40")]
     pub disk_use: ::core::option::Option<DiskUse>,
+    /// Set while writes fail for another reason than a lack of space.
+    #[prost(enumeration = "Disk", optional, tag = "52")]
+    pub failed_disk: ::core::option::Option<i32>,
+    /// Without this, `failed_disk` says nothing.
+    #[prost(bool, tag = "53")]
+    pub are_disks_probed: bool,
 }
 /// The contents of a disk, in bytes or in files.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3297,6 +3322,40 @@ impl HostFeature {
             "HOST_FEATURE_CPU_LIMITS" => Some(Self::CpuLimits),
             "HOST_FEATURE_PROCESS_LIMITS" => Some(Self::ProcessLimits),
             "HOST_FEATURE_USER_NAMESPACES" => Some(Self::UserNamespaces),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Disk {
+    Unspecified = 0,
+    /// The disk with the agent's records, the images and the containers, but not the volumes.
+    Own = 1,
+    /// A separate disk for the volumes.
+    Volumes = 2,
+    Both = 3,
+}
+impl Disk {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DISK_UNSPECIFIED",
+            Self::Own => "DISK_OWN",
+            Self::Volumes => "DISK_VOLUMES",
+            Self::Both => "DISK_BOTH",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DISK_UNSPECIFIED" => Some(Self::Unspecified),
+            "DISK_OWN" => Some(Self::Own),
+            "DISK_VOLUMES" => Some(Self::Volumes),
+            "DISK_BOTH" => Some(Self::Both),
             _ => None,
         }
     }
@@ -3770,12 +3829,21 @@ pub struct VolumeChange {
     pub at_unix_ms: u64,
     #[prost(
         oneof = "volume_change::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
 /// Nested message and enum types in `VolumeChange`.
 pub mod volume_change {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct WasOff {
+        #[prost(fixed64, tag = "1")]
+        pub node: u64,
+        #[prost(uint64, tag = "2")]
+        pub from_unix_ms: u64,
+        #[prost(uint64, tag = "3")]
+        pub until_unix_ms: u64,
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct ServiceSlot {
         #[prost(message, optional, tag = "1")]
@@ -3884,6 +3952,9 @@ pub mod volume_change {
         /// A node is heard after the cluster's clock has stood still. Since feature level 24.
         #[prost(message, tag = "17")]
         HeardAfterPause(HeardAfterPause),
+        /// The host of a node was off, so the backups of its volumes have not aged. Since feature level 25.
+        #[prost(message, tag = "18")]
+        WasOff(WasOff),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.
@@ -4173,8 +4244,12 @@ pub mod change_volume_request {
         Empty(Empty),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ChangeVolumeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeVolumeResponse {
+    /// One sentence for each deleted copy that stays on a lost node until that returns.
+    #[prost(string, repeated, tag = "1")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Deletes a volume that no service uses, with its data. The answer follows when the nodes have freed the space.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeRequest {
@@ -4184,8 +4259,12 @@ pub struct RemoveVolumeRequest {
     #[prost(bool, tag = "2")]
     pub keeps_data: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveVolumeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveVolumeResponse {
+    /// One sentence for each deleted copy that stays on a lost node until that returns.
+    #[prost(string, repeated, tag = "1")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupVolumeRequest {
     #[prost(message, optional, tag = "1")]
@@ -6148,6 +6227,8 @@ pub struct BackupDetails {
     pub planned_at_unix_ms: ::core::option::Option<u64>,
     #[prost(bool, tag = "7")]
     pub is_frequent: bool,
+    #[prost(uint64, tag = "8")]
+    pub added_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredBackup {
@@ -6225,6 +6306,29 @@ pub struct BackupRecord {
     pub verified_at_unix_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "10")]
     pub last_contact_unix_ms: ::core::option::Option<u64>,
+    /// These three since feature level 25.
+    #[prost(message, optional, tag = "11")]
+    pub counted: ::core::option::Option<CountedAge>,
+    #[prost(bool, tag = "12")]
+    pub declines_recovery: bool,
+    #[prost(message, optional, tag = "13")]
+    pub uploads: ::core::option::Option<Uploads>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountedAge {
+    #[prost(uint64, tag = "1")]
+    pub age_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_unix_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub grows: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Uploads {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub within_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubjectRecord {
@@ -6244,7 +6348,7 @@ pub struct BackupSubjects {
 pub struct BackupChange {
     #[prost(uint64, tag = "8")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "backup_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 9")]
+    #[prost(oneof = "backup_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 9, 10")]
     pub kind: ::core::option::Option<backup_change::Kind>,
 }
 /// Nested message and enum types in `BackupChange`.
@@ -6282,6 +6386,17 @@ pub mod backup_change {
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
+    pub struct Fetch {
+        #[prost(btree_map = "string, fixed64", tag = "1")]
+        pub ids: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            u64,
+        >,
+        #[prost(fixed64, tag = "2")]
+        pub node: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
     pub struct Restored {
         #[prost(btree_map = "string, fixed64", tag = "1")]
         pub ids: ::prost::alloc::collections::BTreeMap<
@@ -6315,6 +6430,9 @@ pub mod backup_change {
         Import(::prost::bytes::Bytes),
         #[prost(message, tag = "9")]
         Vanished(super::BackupSubjects),
+        /// Since feature level 25.
+        #[prost(message, tag = "10")]
+        Fetch(Fetch),
     }
 }
 /// See `model/src/after_restore.rs`.
@@ -6523,6 +6641,8 @@ pub mod backup_report {
         pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         #[prost(uint64, tag = "5")]
         pub bytes: u64,
+        #[prost(uint64, tag = "6")]
+        pub added_bytes: u64,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
@@ -6613,6 +6733,9 @@ pub mod get_backups_response {
         pub backup: ::core::option::Option<Activity>,
         #[prost(message, optional, tag = "6")]
         pub restore: ::core::option::Option<Activity>,
+        /// From the backups of about the last day. Subjects that are stored together count for the first one.
+        #[prost(uint64, optional, tag = "20")]
+        pub upload_bytes_per_day: ::core::option::Option<u64>,
         /// Files that a program outside of the cluster changed while the last backup read them.
         #[prost(string, repeated, tag = "7")]
         pub changed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -7544,11 +7667,16 @@ pub struct PushedImage {
 /// A change of a node: whether it is schedulable, its labels, whether it counts as down, or its removal.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeChange {
-    #[prost(oneof = "node_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "node_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub kind: ::core::option::Option<node_change::Kind>,
 }
 /// Nested message and enum types in `NodeChange`.
 pub mod node_change {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DiskReport {
+        #[prost(enumeration = "super::Disk", optional, tag = "1")]
+        pub failed: ::core::option::Option<i32>,
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Ssh {
         #[prost(string, tag = "1")]
@@ -7611,6 +7739,11 @@ pub mod node_change {
         Remove(Remove),
         #[prost(message, tag = "8")]
         Ssh(Ssh),
+        /// Both since feature level 25.
+        #[prost(message, tag = "9")]
+        Disk(DiskReport),
+        #[prost(message, tag = "10")]
+        Reboot(super::Reboot),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8938,7 +9071,7 @@ pub struct Problem {
     #[prost(message, repeated, tag = "17")]
     pub failing_routes: ::prost::alloc::vec::Vec<problem::NamedRoute>,
     /// Absent: the cluster.
-    #[prost(oneof = "problem::Subject", tags = "3, 4, 5, 6, 7, 8, 9, 10, 16")]
+    #[prost(oneof = "problem::Subject", tags = "3, 4, 5, 6, 7, 8, 9, 10, 16, 18")]
     pub subject: ::core::option::Option<problem::Subject>,
 }
 /// Nested message and enum types in `Problem`.
@@ -8982,6 +9115,9 @@ pub mod problem {
         Token(::prost::alloc::string::String),
         #[prost(message, tag = "16")]
         Receiver(super::ReceiverKey),
+        /// A namespace with `failover`.
+        #[prost(string, tag = "18")]
+        Project(::prost::alloc::string::String),
     }
 }
 /// A service or job as lists show it.
@@ -9737,11 +9873,18 @@ pub struct ChangeNodeRequest {
     /// The node's name, or its id if the name is ambiguous.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub change: ::core::option::Option<change_node_request::Change>,
 }
 /// Nested message and enum types in `ChangeNodeRequest`.
 pub mod change_node_request {
+    /// Stops the replicas of a drained node that can write to volumes with `failover`, until its host has booted.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct PrepareReboot {
+        /// Lets them return now.
+        #[prost(bool, tag = "1")]
+        pub is_cancelled: bool,
+    }
     /// Keeps the node for services whose placement rules name the purpose.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Reserve {
@@ -9802,6 +9945,8 @@ pub mod change_node_request {
         /// The new `Node.ssh_address`.
         #[prost(string, tag = "8")]
         SshAddress(::prost::alloc::string::String),
+        #[prost(message, tag = "9")]
+        PrepareReboot(PrepareReboot),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9968,6 +10113,9 @@ pub struct GetOverviewResponse {
     /// The last release of each namespace, the newest first. At most 10.
     #[prost(message, repeated, tag = "9")]
     pub releases: ::prost::alloc::vec::Vec<StoredRelease>,
+    /// The namespaces whose volumes with `failover` would all fail over now.
+    #[prost(string, repeated, tag = "10")]
+    pub protected: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The possible age of a stale response.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -179,6 +179,8 @@ table::conversions! {
         is_volume_disk_filling: same,
         free_inodes: same,
         disk_use: optional,
+        failed_disk: optional(value(v1::Disk)),
+        are_disks_probed: same,
         changes: same,
         cpu_pressure: optional,
         memory_pressure: optional,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, Millis, NodeId, RevisionNumber,
-    RolloutPhase, Service, ServiceKey, TimeOfDay, Timestamp, VolumeKey,
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, FeatureLevel, RevisionNumber, RolloutPhase,
+    Service, ServiceKey, StoredBackup, TimeOfDay, Timestamp, VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected, restores::RestoreEnd};
@@ -34,14 +34,15 @@ impl State {
             }
             BackupChange::Ended { subjects, began, wall, backup, failure } => {
                 for subject in subjects {
-                    let limit =
-                        subject.volume().and_then(|key| self.failover_of(key)).map(|it| it.max_backup_age);
-                    let record = self.backups.record_mut(subject);
                     if let Some(backup) = backup.as_ref().filter(|_| failure.is_none()) {
-                        let verified_at = Timestamp(at.0.saturating_sub(wall.since(backup.at).0));
-                        record.verified_at = limit.map(|_| verified_at);
-                        record.last_contact = limit.map(|limit| at.max(verified_at + limit));
+                        self.note_backup(
+                            &subject,
+                            Timestamp(at.0.saturating_sub(wall.since(backup.at).0)),
+                            at,
+                        );
+                        self.count_upload(&subject, backup);
                     }
+                    let record = self.backups.record_mut(subject);
                     record.requested.take_if(|requested| *requested <= began);
                     let next =
                         |reason| BackupFailure::after(record.failure.as_ref(), reason, TimeOfDay(wall));
@@ -57,6 +58,7 @@ impl State {
             BackupChange::Restore { restores, lost } => {
                 changes.merge(self.order_restores(restores, lost, at)?)
             }
+            BackupChange::Fetch { ids, node } => self.begin_attempt(&ids, node, at)?,
             BackupChange::Restored { ids, node, wall, failure } => {
                 let failure = failure.map(|reason| (reason, TimeOfDay(wall)));
                 changes.merge(self.end_attempt(ids, node, failure, at)?);
@@ -101,17 +103,13 @@ impl State {
         }
     }
 
-    pub(super) fn note_contact(&mut self, node: NodeId, at: Timestamp, wall: Option<Timestamp>) {
-        let has_age =
-            |key: &&VolumeKey| self.backups.of_volume(key).is_some_and(|it| it.verified_at.is_some());
-        let there =
-            self.volumes.iter().filter(|volume| volume.current.node == node).map(|volume| &volume.key);
-        for key in Vec::from_iter(there.filter(has_age).cloned()) {
-            let record = self.backups.record_mut(BackupSubject::Volume(key));
-            let unmeasured = wall.map_or(Millis::ZERO, |wall| record.unmeasured_age(at, wall));
-            let earlier = |then: Timestamp| Timestamp(then.0.saturating_sub(unmeasured.0));
-            record.verified_at = record.verified_at.map(earlier);
-            record.last_contact = record.last_contact.map(|noted| earlier(noted).max(at));
+    fn count_upload(&mut self, subject: &BackupSubject, backup: &StoredBackup) {
+        let is_counted = self.level >= FeatureLevel::GOVERNING_RELEASES;
+        let is_first = backup.subjects.keys().next() == Some(subject);
+        let record = self.backups.record_mut(subject.clone());
+        if let Some(last) = record.last.as_ref().filter(|_| is_counted) {
+            let bytes = if is_first { backup.details.added_bytes } else { 0 };
+            record.uploads = record.uploads.plus(bytes, backup.at.since(last.at));
         }
     }
 

@@ -4,6 +4,7 @@
 //! ([`stages`]), of proxies and certificates ([`routing`]), and of backups ([`backups`], [`import`], [`after_restore`]).
 
 mod after_restore;
+mod backup_ages;
 mod backups;
 mod import;
 mod kept_zones;
@@ -194,6 +195,10 @@ impl State {
         self.decided_at = command.at().or(self.decided_at);
         let (outcome, mut changes) = self.keeping_restrictions(command, State::execute_in_namespace)?;
         changes.merge(self.end_handovers());
+        let namespaces = BTreeSet::from_iter(changes.services.iter().map(|key| &key.namespace));
+        if !namespaces.is_empty() {
+            self.note_writers(|volume| namespaces.contains(&volume.key.namespace));
+        }
         Ok((outcome, changes))
     }
 

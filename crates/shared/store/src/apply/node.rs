@@ -6,8 +6,8 @@ use std::{
 };
 
 use model::{
-    Desired, Event, EventKind, Millis, Node, NodeId, ReplicaId, ReplicaRange, Scheduling, Timestamp,
-    waiting::roughly,
+    Desired, Disk, DiskFailure, Event, EventKind, Millis, Node, NodeId, Reboot, ReplicaId, ReplicaRange,
+    Scheduling, Timestamp, waiting::roughly,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -33,13 +33,15 @@ impl State {
             self.record_node_change(&node, words, at);
         }
         next.version = self.version;
-        let has_returned = node.down_since.is_some() && next.down_since.is_none();
+        let has_returned = node.lost_since().is_some() && next.lost_since().is_none();
         self.nodes.insert(id, Arc::new(next));
         let mut changes = self.changes_on_node(id);
         if has_returned {
+            self.accept_recoveries_of(id);
             self.keep_copies_on(id, at);
             changes.merge(self.cancel_unattended(id, at));
         }
+        self.note_writers(|volume| volume.current.node == id);
         Ok((Outcome::Done, changes))
     }
 
@@ -134,7 +136,7 @@ fn apply_change(node: &mut Node, change: NodeChange, at: Timestamp) -> Option<St
             Some(words)
         }
         NodeChange::Uncordon => {
-            node.scheduling = Scheduling::Open;
+            (node.scheduling, node.reboot) = (Scheduling::Open, None);
             Some("uncordoned".to_owned())
         }
         NodeChange::Drain { deadline, reason, moves_volumes } => {
@@ -145,6 +147,18 @@ fn apply_change(node: &mut Node, change: NodeChange, at: Timestamp) -> Option<St
             let words = format!("is being drained{}", because(&reason));
             node.scheduling = Scheduling::Draining { since, deadline, reason, moves_volumes };
             Some(words)
+        }
+        NodeChange::Disk { failed } => {
+            let has_volumes = |disk| disk != Some(Disk::Own);
+            let known =
+                node.disk_failure.filter(|known| has_volumes(Some(known.disk)) == has_volumes(failed));
+            let since = known.map_or(at, |known| known.since);
+            node.disk_failure = failed.map(|disk| DiskFailure { disk, since });
+            Some(failed.map_or("can write to its disk again", |_| "cannot write to its disk").to_owned())
+        }
+        NodeChange::Reboot(reboot) => {
+            node.reboot = matches!(node.scheduling, Scheduling::Draining { .. }).then_some(reboot);
+            (reboot != Reboot::Over).then(|| "stops the writers with `failover` for a reboot".to_owned())
         }
         NodeChange::Label { set, unset } => Some(relabel(node, set, unset)),
         NodeChange::Ssh { address } => {

@@ -60,6 +60,10 @@ impl State {
         };
         self.backups.record_mut(subject.clone()).restore =
             reason.map(|reason| if restore.is_active() { ended(reason) } else { restore.clone() });
+        self.note_declined(subject, restore.is_active());
+        if let RestoreEnd::Overtaken(_) = end {
+            self.backups.record_mut(subject.clone()).declines_recovery = false;
+        }
         if let (RestoreEnd::Succeeded(node), Some(key)) = (end, subject.volume()) {
             if let Some(time) = restore.data_time {
                 self.set_data_time(key, restore.copy_on(node), time, at);
@@ -68,6 +72,27 @@ impl State {
             self.request_backups(vec![subject.clone()]);
         }
         changes
+    }
+
+    /// Remembers a restore that has just ended without success while the node of its volume is lost.
+    fn note_declined(&mut self, subject: &BackupSubject, was_active: bool) {
+        let node = subject.volume().and_then(|key| self.volumes.get(key)).map(|volume| volume.current.node);
+        let is_lost = node.is_some_and(|node| self.node(node).is_none_or(|it| it.lost_since().is_some()));
+        let is_stored = self.level >= FeatureLevel::GOVERNING_RELEASES;
+        let record = self.backups.record_mut(subject.clone());
+        let has_ended = record.restore.as_ref().is_some_and(|restore| !restore.is_active());
+        record.declines_recovery =
+            has_ended && (record.declines_recovery || was_active && is_lost && is_stored);
+    }
+
+    /// Forgets those restores for the volumes of a node that has returned.
+    pub(super) fn accept_recoveries_of(&mut self, node: NodeId) {
+        let there =
+            self.volumes.iter().filter(|volume| volume.current.node == node).map(|volume| &volume.key);
+        let declined = there.filter(|key| self.backups.of_volume(key).is_some_and(|it| it.declines_recovery));
+        for key in Vec::from_iter(declined.cloned()) {
+            self.backups.record_mut(BackupSubject::Volume(key)).declines_recovery = false;
+        }
     }
 
     /// Has nodes delete what they have fetched for a restore that is given up.
@@ -145,6 +170,19 @@ impl State {
         Ok(copies)
     }
 
+    /// Lets the copies of an attempt expire, so that any end of their restores at most delays their deletion.
+    pub(super) fn begin_attempt(
+        &mut self,
+        ids: &BTreeMap<BackupSubject, u64>,
+        node: NodeId,
+        at: Timestamp,
+    ) -> Result<(), Rejected> {
+        for id in self.copies_of_attempt(ids, Some(node))?.into_values() {
+            self.let_expire(VolumeCopy { id, node }, at);
+        }
+        Ok(())
+    }
+
     pub(super) fn end_attempt(
         &mut self,
         ids: BTreeMap<BackupSubject, u64>,
@@ -164,9 +202,10 @@ impl State {
             self.request_backups(vec![BackupSubject::Check]);
         }
         for subject in ids.into_keys() {
-            if let Some(restore) = &mut self.backups.record_mut(subject).restore {
+            if let Some(restore) = &mut self.backups.record_mut(subject.clone()).restore {
                 restore.failure = Some(BackupFailure::after(restore.failure.as_ref(), reason.clone(), wall));
             }
+            self.note_declined(&subject, true);
         }
         let Some(node) = node else { return Ok(Changes::default()) };
         if self.level >= FeatureLevel::RECOVERY {

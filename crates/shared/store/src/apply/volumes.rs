@@ -62,6 +62,10 @@ impl State {
                 self.note_contact(node, at, Some(wall));
                 Changes::default()
             }
+            VolumeChange::WasOff { node, from, until } => {
+                self.note_time_off(node, from..until);
+                Changes::default()
+            }
             VolumeChange::Discard { copies } => self.discard_unused(&copies),
             VolumeChange::Forget { copies } => {
                 self.forget_unwanted(&copies);

@@ -67,6 +67,7 @@ fn page(subject: &Subject) -> Option<String> {
         Subject::Proxy(_) => "/routes".to_owned(),
         Subject::Route { name, .. } => urls::with_query("/routes", [("search", name.split('/').next()?)]),
         Subject::Volume(key) => urls::with_query("/volumes", [("search", key)]),
+        Subject::Project(name) => urls::with_query("/volumes", [("search", name)]),
         _ => return None,
     })
 }

@@ -8,7 +8,7 @@ use super::{Test, assert_contains, data};
 use crate::{script::Script, spec::key};
 
 /// Returns a cluster with three servers, three nodes and a destination.
-fn cluster() -> Test {
+pub(super) fn cluster() -> Test {
     let (mut test, level) = (Test { script: Script::new(), requests: 0 }, FeatureLevel::NEWEST.0);
     test.run("servers 3");
     (1..=3).for_each(|server| drop(test.run(&format!("install {server} level {level}; tick 30"))));
@@ -18,7 +18,7 @@ fn cluster() -> Test {
 }
 
 /// Returns a cluster whose services are on n1, and have just been backed up.
-fn deployed(services: &str) -> Test {
+pub(super) fn deployed(services: &str) -> Test {
     let mut test = cluster();
     test.run(&format!(
         "cordon # n2; cordon # n3; apply # {services}; uncordon # n2; uncordon # n3; advance 600s"
@@ -27,11 +27,11 @@ fn deployed(services: &str) -> Test {
     test
 }
 
-fn restores(test: &Test) -> usize {
+pub(super) fn restores(test: &Test) -> usize {
     test.view().state.backups().restores().count()
 }
 
-fn volume_nodes(test: &Test) -> Vec<u64> {
+pub(super) fn volume_nodes(test: &Test) -> Vec<u64> {
     test.view().state.volumes().iter().map(|volume| volume.current.node.0).collect()
 }
 
@@ -160,7 +160,7 @@ fn backups_are_due_twice_within_the_limit_and_an_older_one_is_a_problem_before_a
     test.run("advance 120s");
     assert_eq!(test.complete_tasks().len(), 1);
     test.run("advance 280s");
-    assert!(!test.problems().contains("volume-data"));
+    assert!(!test.problems().contains("failover-"));
     test.run("advance 30s");
     assert_contains(
         &test.problems(),

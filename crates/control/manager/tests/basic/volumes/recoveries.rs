@@ -34,7 +34,7 @@ fn restores_after_the_stated_time_and_keeps_the_newer_data_until_a_user_removes_
     assert_eq!(test.writers(), [test.volume().current]);
     assert_contains(
         &test.problems(),
-        &format!("`wharf volume adopt data.1 --copy {}` returns to all of them", newer.id),
+        &format!("`wharf volume adopt data.1 --copy {} --project` returns to all of them", newer.id),
     );
     test.pass_hours(100);
     test.run("hello n1; hello n2; hello n3");

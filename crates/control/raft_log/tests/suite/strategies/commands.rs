@@ -133,6 +133,8 @@ fn node_change() -> impl Strategy<Value = NodeChange> {
     prop_oneof![
         span().prop_map(|silent_for| NodeChange::Down { silent_for }),
         Just(NodeChange::Up),
+        option::of(super::state::disk()).prop_map(|failed| NodeChange::Disk { failed }),
+        super::state::reboot().prop_map(NodeChange::Reboot),
         option::of(text()).prop_map(|reason| NodeChange::Cordon { reason }),
         Just(NodeChange::Uncordon),
         (option::of(time()), option::of(text())).prop_map(|(deadline, reason)| NodeChange::Drain {

@@ -285,6 +285,9 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         is_disk_filling: cpu > memory,
                         is_volume_disk_filling: cpu < memory,
                         free_inodes: Some(memory),
+                        are_disks_probed: cpu > memory,
+                        failed_disk: [None, Some(model::Disk::Own), Some(model::Disk::Volumes)]
+                            [cpu as usize % 3],
                         disk_use: Some(model::DiskUse {
                             counts_files: cpu > memory,
                             images: cpu,

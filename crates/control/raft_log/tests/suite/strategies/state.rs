@@ -280,20 +280,31 @@ pub(crate) fn node_info() -> impl Strategy<Value = NodeInfo> {
 
 pub(crate) fn node() -> impl Strategy<Value = Node> {
     let labels = btree_map("[a-z]{1,3}", option::of(text()), 0..3);
-    let down_since = option::of(time());
+    let disk_failure = (disk(), time()).prop_map(|(disk, since)| model::DiskFailure { disk, since });
+    let troubles = (option::of(time()), option::of(disk_failure), option::of(reboot()));
     let ssh = option::of(text());
-    (node_info(), option::of(subnet()), labels, scheduling(), down_since, ssh, time(), any::<u64>()).prop_map(
-        |(info, subnet, labels, scheduling, down_since, ssh_address, registered_at, version)| Node {
+    (node_info(), option::of(subnet()), labels, scheduling(), troubles, ssh, time(), any::<u64>()).prop_map(
+        |(info, subnet, labels, scheduling, troubles, ssh_address, registered_at, version)| Node {
             ssh_address,
             info,
             subnet,
             labels,
             scheduling,
-            down_since,
+            down_since: troubles.0,
+            disk_failure: troubles.1,
+            reboot: troubles.2,
             registered_at,
             version: Version(version),
         },
     )
+}
+
+pub(crate) fn disk() -> impl Strategy<Value = model::Disk> {
+    prop_oneof![Just(model::Disk::Own), Just(model::Disk::Volumes), Just(model::Disk::Both)]
+}
+
+pub(crate) fn reboot() -> impl Strategy<Value = model::Reboot> {
+    prop_oneof![time().prop_map(|since| model::Reboot::Due { since }), Just(model::Reboot::Over)]
 }
 
 fn scheduling() -> impl Strategy<Value = Scheduling> {

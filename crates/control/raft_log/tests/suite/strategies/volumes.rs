@@ -131,6 +131,11 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
         }),
         time().prop_map(|from| VolumeChange::ShiftTime { from }),
         node_id().prop_map(|node| VolumeChange::Heard { node }),
+        (node_id(), time(), time()).prop_map(|(node, from, until)| VolumeChange::WasOff {
+            node,
+            from,
+            until
+        }),
         (node_id(), time()).prop_map(|(node, wall)| VolumeChange::HeardAfterPause { node, wall }),
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),

@@ -86,10 +86,8 @@ impl Control {
             Change::RemoveCopy(id) => VolumeRequest::RemoveCopy { volume, copy: CopyId(id) },
         };
         self.request(Request::Volume(request)).await?;
-        if let Change::RemoveCopy(id) = change {
-            self.wait_for_removal(&key, &[CopyId(id)]).await?;
-        }
-        Ok(v1::ChangeVolumeResponse {})
+        let Change::RemoveCopy(id) = change else { return Ok(v1::ChangeVolumeResponse::default()) };
+        Ok(v1::ChangeVolumeResponse { notes: self.wait_for_removal(&key, &[CopyId(id)]).await? })
     }
 
     pub(crate) async fn do_remove_volume(
@@ -106,8 +104,7 @@ impl Control {
             false => VolumeRequest::Remove { volume: volume.clone() },
         };
         self.request(Request::Volume(request)).await?;
-        self.wait_for_removal(&volume, &copies).await?;
-        Ok(v1::RemoveVolumeResponse {})
+        Ok(v1::RemoveVolumeResponse { notes: self.wait_for_removal(&volume, &copies).await? })
     }
 
     /// Deletes the data of the deleted volumes in a namespace, so that the next holder of its name cannot adopt them.
@@ -121,16 +118,23 @@ impl Control {
         Ok(())
     }
 
-    /// Waits until nodes have deleted copies. Fails if only copies are left that their nodes cannot delete now.
-    async fn wait_for_removal(&self, key: &VolumeKey, copies: &[CopyId]) -> Result<(), Status> {
+    /// Waits until nodes have deleted copies. Fails if only copies are left that their nodes cannot delete now. Those on lost
+    /// nodes are not awaited, and the result names them.
+    async fn wait_for_removal(&self, key: &VolumeKey, copies: &[CopyId]) -> Result<Vec<String>, Status> {
+        let left = |view: &View| {
+            Vec::from_iter(view.state.volumes().unwanted().filter(|copy| copies.contains(&copy.id)))
+        };
         let removed = self.wait_for_view(|view| {
-            let left = view.state.volumes().unwanted().filter(|copy| copies.contains(&copy.id));
-            let obstacles: Option<Vec<String>> = left.map(|copy| removal_obstacle(view, key, copy)).collect();
+            let awaited = left(view).into_iter().filter(|copy| lost_copy(view, key, *copy).is_none());
+            let obstacles: Option<Vec<String>> =
+                awaited.map(|copy| removal_obstacle(view, key, copy)).collect();
             obstacles.map(|obstacles| obstacles.into_iter().next().map_or(Ok(()), Err))
         });
         let late =
             |_| Status::deadline_exceeded(format!("the nodes are still deleting the data of volume {key}"));
-        tokio::time::timeout(REMOVAL_TIMEOUT, removed).await.map_err(late)?
+        tokio::time::timeout(REMOVAL_TIMEOUT, removed).await.map_err(late)??;
+        let view = self.event_loop.local_view();
+        Ok(left(&view).into_iter().filter_map(|copy| lost_copy(&view, key, copy)).collect())
     }
 
     /// Waits until a transfer has succeeded: a volume has the copy, as its present or as a kept one.
@@ -177,18 +181,24 @@ pub(crate) fn reported(view: &View) -> ReportedCopies<'_> {
     ReportedCopies { state: &view.state, observed: &view.observed }
 }
 
+/// Describes a copy whose node is down, or has a failed disk.
+fn lost_copy(view: &View, key: &VolumeKey, copy: VolumeCopy) -> Option<String> {
+    let name = &view.state.node(copy.node).filter(|node| node.lost_since().is_some())?.info.name;
+    Some(format!(
+        "copy {} of volume {key} is still on the lost node {name}, which deletes it when it returns",
+        copy.id
+    ))
+}
+
 /// Returns the reason why a node does not delete a copy now.
 fn removal_obstacle(view: &View, key: &VolumeKey, copy: VolumeCopy) -> Option<String> {
-    let node = view.state.node(copy.node)?;
-    let left = format!(
-        "copy {} of volume {key} is out of use, but still takes space on node {}",
-        copy.id, node.info.name
-    );
-    if node.down_since.is_some() {
-        return Some(format!("{left}: the node is down, and deletes it when it returns"));
-    }
     let (_, held) = reported(view).held(key).find(|(held, _)| *held == copy)?;
-    Some(format!("{left}, which keeps trying to delete it: {}", held.problem.as_ref()?))
+    Some(format!(
+        "copy {} of volume {key} is out of use, but still takes space on node {}, which keeps trying to delete it: {}",
+        copy.id,
+        view.state.node_name(copy.node),
+        held.problem.as_ref()?
+    ))
 }
 
 fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {

@@ -42,6 +42,7 @@ impl Control {
             });
         Ok(v1::GetOverviewResponse {
             releases: releases.take(MAX_RELEASES).map(|release| (&**release).into()).collect(),
+            protected: findings.protected.iter().filter(|name| is_meant(name)).map(Name::to_string).collect(),
             problems: allowed.filter_map(shown).collect(),
             is_complete: findings.is_complete,
             workloads: services.map(|service| summary(&view, service, now)).collect(),

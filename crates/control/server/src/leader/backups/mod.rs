@@ -10,11 +10,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use data_planner::{Now, Planner, Task, Work};
 use manager::{Request, View};
-use model::{BackupSubject, ClusterId};
+use model::{BackupSubject, ClusterId, Millis};
 use parking_lot::Mutex;
 use proto::v1::backup_report::Progress;
 use store::ReportedCopies;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::remote::{Remote, refused_deletion};
 use super::Leader;
@@ -35,6 +35,8 @@ enum Outcome {
     Failed,
     /// A pruning has to free space at once, which it must not do beside other tasks.
     DestinationFull,
+    /// A restore has made no progress.
+    Stalled,
 }
 
 pub(crate) fn now(view: &View) -> Now {
@@ -58,6 +60,7 @@ pub(super) async fn run(leader: Leader) {
                 match outcome {
                     Outcome::Succeeded => planner.end(&task, true),
                     Outcome::Failed => planner.end(&task, false),
+                    Outcome::Stalled => planner.give_up(&task),
                     Outcome::DestinationFull => planner.repeat_alone(&task),
                 }
             }
@@ -70,14 +73,20 @@ async fn attempt(leader: &Leader, task: &Task) -> Outcome {
     let mut views = leader.event_loop.views();
     let recorded = async {
         leader.event_loop.view().await?;
-        let changes = tokio::select! {
-            changes = work::execute(leader, task) => changes?,
+        if let Some(change) = task.announcement() {
+            record(leader, change).await?;
+        }
+        let (changes, outcome) = tokio::select! {
+            changes = work::execute(leader, task) => (changes?, Outcome::Succeeded),
+            reason = stall(leader, task) => {
+                (vec![task.record(task.subjects.clone(), Err(reason), clock::wall())], Outcome::Stalled)
+            }
             _ = views.wait_for(|view| !task.is_wanted(&view.state)) => return Ok(Outcome::Failed),
         };
         for change in changes {
             record(leader, change).await?;
         }
-        Ok::<_, tonic::Status>(Outcome::Succeeded)
+        Ok::<_, tonic::Status>(outcome)
     };
     let status = match recorded.await {
         Ok(outcome) => return outcome,
@@ -96,6 +105,20 @@ async fn attempt(leader: &Leader, task: &Task) -> Outcome {
         sleep(CHECK_INTERVAL).await;
     }
     Outcome::Failed
+}
+
+/// Completes with the reason when a task has fetched nothing for longer than its patience.
+async fn stall(leader: &Leader, task: &Task) -> String {
+    let (Some(patience), Ok(node)) = (task.patience, &task.node) else { return std::future::pending().await };
+    let done = || leader.backups.progress.lock().get(&task.subjects[0]).map_or(0, |now| now.done_bytes);
+    let (mut known, mut since) = (0, Instant::now());
+    while Millis::from(since.elapsed()) < patience {
+        sleep(CHECK_INTERVAL).await;
+        if std::mem::replace(&mut known, done()) != known {
+            since = Instant::now();
+        }
+    }
+    format!("node {}: no progress for {patience}", task.state.node_name(*node))
 }
 
 /// Returns once the local view has the change.

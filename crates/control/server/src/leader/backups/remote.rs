@@ -104,13 +104,12 @@ impl Remote<'_> {
 }
 
 pub(super) fn backup_in(report: &Report) -> Option<StoredBackup> {
-    let Report::Snapshot(Snapshot { id, at_unix_ms, paths, tags, bytes }) = report else { return None };
-    Some(StoredBackup {
-        id: id.clone(),
-        at: Timestamp(*at_unix_ms),
-        bytes: *bytes,
-        ..data_planner::tags::read(paths, tags)?
-    })
+    let Report::Snapshot(Snapshot { id, at_unix_ms, paths, tags, bytes, added_bytes }) = report else {
+        return None;
+    };
+    let mut backup = data_planner::tags::read(paths, tags)?;
+    backup.details.added_bytes = *added_bytes;
+    Some(StoredBackup { id: id.clone(), at: Timestamp(*at_unix_ms), bytes: *bytes, ..backup })
 }
 
 /// Returns a sentence if a report says that the destination deletes nothing.

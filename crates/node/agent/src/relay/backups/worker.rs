@@ -167,8 +167,8 @@ fn with_advice(shortage: &volumes::Shortage, folder: &Folder) -> String {
 }
 
 fn snapshot(stored: restic::Snapshot) -> Report {
-    let restic::Snapshot { id, time_unix_ms, paths, tags, bytes, .. } = stored;
-    Report::Snapshot(Snapshot { id, at_unix_ms: time_unix_ms, paths, tags, bytes })
+    let restic::Snapshot { id, time_unix_ms, paths, tags, bytes, added_bytes } = stored;
+    Report::Snapshot(Snapshot { id, at_unix_ms: time_unix_ms, paths, tags, bytes, added_bytes })
 }
 
 impl Agent {

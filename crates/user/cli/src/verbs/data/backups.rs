@@ -5,8 +5,10 @@ mod restore;
 mod show;
 mod wait;
 
+use std::collections::BTreeSet;
+
 use client::{Client, levels::require_level, volumes};
-use model::{BackupSubject, FeatureLevel, Name};
+use model::{BackupSubject, FeatureLevel, Name, VolumeKey};
 use proto::v1::{
     self, BackupSubjects,
     change_backups_request::Change,
@@ -145,6 +147,15 @@ async fn change(client: &mut Client, change: Change) -> Result<v1::ChangeBackups
         .change_backups(v1::ChangeBackupsRequest { change: Some(change), ..Default::default() })
         .await?
         .into_inner())
+}
+
+/// Backs up those of the volumes that are not excluded, and waits for that.
+pub async fn of_volumes(client: &mut Client, volumes: &BTreeSet<VolumeKey>) -> Result<(), Failure> {
+    let is_meant = |subject: &String| matches!(subject.parse(), Ok(BackupSubject::Volume(key)) if volumes.contains(&key));
+    let answer = status(client, None).await?;
+    let included = answer.items.into_iter().filter(|item| item.next_at_unix_ms.is_some());
+    let subjects = Vec::from_iter(included.map(|item| item.subject).filter(is_meant));
+    if subjects.is_empty() { Ok(()) } else { start(client, subjects).await }
 }
 
 async fn start(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {

@@ -23,6 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The most affected services that a row names.
 const MAX_AFFECTED: usize = 3;
+const MAX_PROTECTED: usize = 10;
 
 pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output) -> Result<Code, Failure> {
     let found = completed(client, namespace).await?;
@@ -39,6 +40,10 @@ pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output)
         false => table(problems, &clock, output.width()),
     };
     print(&output.render(&views, text)?)?;
+    if !found.protected.is_empty() {
+        let names = model::listing::first_few(&found.protected, MAX_PROTECTED);
+        eprint(&format!("note: `failover` protects {}\n", one_line(&names)));
+    }
     for release in found.taken_back() {
         let (number, age) = (release.number, clock.age(release.since));
         eprint(&format!(

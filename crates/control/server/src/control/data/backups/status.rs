@@ -117,6 +117,7 @@ impl Control {
                 .filter(|_| is_due)
                 .map(|at| at.max(now.wall).0),
             is_excluded,
+            upload_bytes_per_day: record.uploads.per_day().filter(|_| is_due && subject.volume().is_some()),
             backup: Some(backup).filter(|it| is_due && *it != Activity::default()),
             restore: restore.or(switch).or(stopping),
             changed: changed

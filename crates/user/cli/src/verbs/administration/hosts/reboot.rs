@@ -9,14 +9,15 @@ use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use client::{
     host_loss,
+    levels::server_level,
     query::{self, StatusQuery},
     status::{ClusterStatus, NodeView},
 };
 use host_planner::members::Members;
-use model::{NodeId, Scheduling, ServiceKey};
+use model::{FeatureLevel, NodeId, Scheduling, ServiceKey};
 use proto::v1::{
     self,
-    change_node_request::{Change, Cordon, Drain, Label, Uncordon},
+    change_node_request::{Change, Cordon, Drain, Label, PrepareReboot, Uncordon},
 };
 
 use super::{approve, as_cause, cluster::Cluster, remote::Remote};
@@ -25,6 +26,7 @@ use crate::{
     exit::{Code, Failure},
     output::{eprint, say},
     signals::with_cleanup,
+    verbs::data::backups,
 };
 use checks::{BOOT_LABEL, CORDON_LABEL, REASON, RebootProgress};
 
@@ -153,6 +155,9 @@ impl Run<'_> {
                 // Another host may have failed meanwhile.
                 self.wait_until_dispensable(turn).await?;
             }
+            if turn.stage == RebootProgress::Due {
+                self.save_failovers(turn).await?;
+            }
             self.reboot(turn).await?;
         }
         let stays = |failure: Failure| failure.because(format!("{name} stays drained until it is healthy"));
@@ -206,6 +211,28 @@ impl Run<'_> {
         .await
     }
 
+    /// Stops the writers with `failover`, and backs their volumes up. They lose nothing then if the host stays away.
+    async fn save_failovers(&self, Turn { name, node, .. }: &Turn) -> Result<(), Failure> {
+        let (Some(node), mut client) = (*node, self.cluster.client.clone()) else { return Ok(()) };
+        let all = client::volumes::list_again(&mut client, None).await?.volumes;
+        let volumes = checks::failover_volumes(&self.status().await?, all, node);
+        if volumes.is_empty() || server_level(&mut client).await? < FeatureLevel::GOVERNING_RELEASES {
+            return Ok(());
+        }
+        say(format_args!("stopping the services with `failover` on {name} for a last backup"));
+        self.cluster.change(node, Change::PrepareReboot(PrepareReboot { is_cancelled: false })).await?;
+        self.wait(Duration::ZERO, async |_| Ok(checks::remaining_writer(&self.status().await?, node)))
+            .await?;
+        let failed = |failure: Failure| {
+            failure.because(format!("{name} was not rebooted, and its services start again"))
+        };
+        backups::of_volumes(&mut client, &volumes).await.map_err(failed)?;
+        match self.node(node).await?.node.reboot {
+            Some(model::Reboot::Due { .. }) => Ok(()),
+            _ => Err(failed(Failure::new("the backup has taken too long, or the drain was ended"))),
+        }
+    }
+
     async fn reboot(&self, Turn { host, name, node, stage, .. }: &Turn) -> Result<(), Failure> {
         let boot = host.facts.boot_id.trim();
         if let Some(node) = node {
@@ -233,12 +260,17 @@ impl Run<'_> {
         self.wait(Duration::ZERO, is_back).await.map_err(stays)
     }
 
-    /// Ends the drain of this command, but not that of a user.
+    /// Ends the drain of this command, but not that of a user. The writers with `failover` return in both cases.
     async fn reopen(&self, node: NodeId) -> Result<(), Failure> {
-        match checks::is_own_drain(&self.node(node).await?) {
-            true => self.cluster.change(node, Change::Uncordon(Uncordon {})).await,
-            false => Ok(()),
-        }
+        let found = self.node(node).await?;
+        let change = match (checks::is_own_drain(&found), found.node.reboot) {
+            (true, _) => Change::Uncordon(Uncordon {}),
+            (false, Some(model::Reboot::Due { .. })) => {
+                Change::PrepareReboot(PrepareReboot { is_cancelled: true })
+            }
+            (false, Some(model::Reboot::Over) | None) => return Ok(()),
+        };
+        self.cluster.change(node, change).await
     }
 
     async fn restore_cordon(&self, node: NodeId) -> Result<(), Failure> {

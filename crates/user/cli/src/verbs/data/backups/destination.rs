@@ -32,6 +32,7 @@ pub(super) async fn set_up(
             "backups fail once AWS_SESSION_TOKEN expires, until you repeat this command with new credentials",
         ]);
     }
+    let is_bucket = !storage.location.starts_with('/');
     let access = v1::BackupAccess { storage: Some(storage), recovery_key: own.clone().unwrap_or_default() };
     request.change = Some(Change::SetUp(access));
     let done = client.change_backups(request).await?.into_inner();
@@ -42,6 +43,12 @@ pub(super) async fn set_up(
             .map(|node| format!("node {node} was not tested: it is down, or its agent is too old")),
     ));
     warn_of(&done.notes);
+    if is_bucket {
+        report(
+            "note: wharf deletes unused data after one to two days, but versions, Object Lock and minimum storage times keep it longer. \
+             You pay for the daily upload in `wharf backup status` times those days; with versions and no lifecycle rule, for ever.\n",
+        );
+    }
     match own {
         None => durable_file::replace(&path, format!("{}\n", done.recovery_key).as_bytes())
             .or_cannot("write", &path)?,

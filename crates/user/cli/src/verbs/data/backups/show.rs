@@ -27,6 +27,9 @@ struct Subject {
     last_at: Option<Time>,
     next_at: Option<Time>,
     state: String,
+    /// Only for volumes with two backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upload_bytes_per_day: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -53,6 +56,11 @@ pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> 
     if let Some(earlier) = &answer.earlier_location {
         eprint(&format!("earlier backups: {earlier}\n"));
     }
+    if let Some(bytes) =
+        answer.items.iter().filter_map(|item| item.upload_bytes_per_day).reduce(u64::saturating_add)
+    {
+        eprint(&format!("upload: about {} a day for the changes of volumes\n", size(bytes)));
+    }
     let view = |item: &Item| {
         let activities = item
             .restore
@@ -66,7 +74,13 @@ pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> 
         };
         let [last_at, next_at] =
             [item.last_at_unix_ms, item.next_at_unix_ms].map(|at| at.map(Timestamp).map(Time));
-        Subject { name: label(&item.subject), last_at, next_at, state }
+        Subject {
+            name: label(&item.subject),
+            last_at,
+            next_at,
+            state,
+            upload_bytes_per_day: item.upload_bytes_per_day,
+        }
     };
     let clock = Clock::at(clock::now());
     options.print(options.list(

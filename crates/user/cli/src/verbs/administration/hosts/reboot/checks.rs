@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use client::{
     host_loss::Cost,
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
+    volumes::VolumeView,
 };
-use model::{Desired, Millis, Mode, NodeId, Scheduling, ServiceKey, Timestamp};
+use model::{Desired, Millis, Mode, NodeId, Scheduling, ServiceKey, Timestamp, VolumeKey};
 use proto::v1::{self, ForecastDrainResponse};
 
 /// The reason of the command's drains.
@@ -161,6 +162,26 @@ pub fn undrained(
         .or_else(|| is_in_dns.then(|| "visitors may still have its DNS records".to_owned()))
         .or_else(|| Some(format!("volume {} is still there", drain.volumes.iter().find(|it| it.moves)?.name)))
         .or_else(|| status.services.iter().find_map(|service| lacking_members(service, 1)))
+}
+
+/// Returns the volumes of a node that fail over.
+pub fn failover_volumes(status: &ClusterStatus, all: Vec<VolumeView>, node: NodeId) -> BTreeSet<VolumeKey> {
+    let there = all.into_iter().map(|found| found.volume).filter(|volume| volume.current.node == node);
+    there.map(|volume| volume.key).filter(|key| status.fails_over(key)).collect()
+}
+
+/// Names a replica that the leader stops for a reboot, and of which something is left on a node.
+pub fn remaining_writer(status: &ClusterStatus, node: NodeId) -> Option<String> {
+    let writes = |found: &ServiceView, ReplicaView { replica, .. }: &ReplicaView| {
+        let template = found.revision(replica.revision).map(|revision| &revision.template);
+        replica.node == Some(node)
+            && template.is_some_and(|it| {
+                it.failover.is_some() && replica.volumes.keys().any(|name| it.can_write_to(name))
+            })
+            && found.service.is_stopped_for_reboot(replica)
+    };
+    let found = status.services.iter().find(|found| found.replicas.iter().any(|view| writes(found, view)))?;
+    Some(format!("{} has not stopped yet", found.service.key))
 }
 
 /// Names a service that lacks a member, or has fewer available replicas than before a reboot.
