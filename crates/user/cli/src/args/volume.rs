@@ -71,6 +71,9 @@ pub enum Volume {
         /// Name of the node. By default, the scheduler chooses one
         #[arg(add = completion::nodes())]
         node: Option<String>,
+        /// Also move the other volumes of its namespace, except those of members and the folders of hosts
+        #[arg(long)]
+        project: bool,
         /// Wait until the data is on the new node
         #[arg(short, long)]
         wait: bool,
@@ -93,6 +96,9 @@ pub enum Volume {
         /// Id of the copy, from `wharf volume describe`. By default, the one with the newest data
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
+        /// Also adopt the copies of the other volumes that a failover has left on that node
+        #[arg(long)]
+        project: bool,
     },
     /// Empty the volumes of one member of a replicated service, so that the others fill them again
     #[command(

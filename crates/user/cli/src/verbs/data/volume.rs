@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod import;
 mod moves;
 mod preparation;
+mod project;
 mod show;
 
 use client::{
@@ -39,14 +40,14 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let (key, listing) = find_any(client, global, &name).await?;
             show_details(&key, &listing, &format.output)?;
         }
-        Volume::Move { name, node, wait } => {
+        Volume::Move { name, node, project, wait } => {
             let found = find(client, global, &name).await?;
             let key = &found.volume.key;
             // That request would convert it.
             if found.volume.is_host_folder() && node.as_ref() == Some(&found.node) {
                 return Err(Failure::new(format!("{key} is a folder of that node already")));
             }
-            return moves::start(client, key, node, wait).await;
+            return moves::start_with_project(client, key, node, project.into(), wait).await;
         }
         Volume::Backup { name, file, live: _, after } => {
             archive::check_output(&file)?;
@@ -93,9 +94,9 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let key = find(client, global, &name).await?.volume.key;
             copies::empty(client, &key).await?;
         }
-        Volume::Adopt { name, copy } => {
+        Volume::Adopt { name, copy, project } => {
             let (key, _) = find_any(client, global, &name).await?;
-            copies::adopt(client, &key, copy).await?;
+            copies::adopt_with_project(client, &key, copy, project.into()).await?;
         }
         Volume::Rm { names, copy: Some(copy), consent } => {
             let [name] = names.as_slice() else {

@@ -4,23 +4,70 @@ use client::{
     Client,
     volumes::{VolumeView, list_again},
 };
-use model::{CopyId, Name, Volume, VolumeKey};
+use model::{CopyId, KeptCopy, Name, Volume, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Adopt, Change},
 };
 
+use super::project::{self, Scope};
 use crate::{
     exit::Failure,
     output::{eprint, say, transfer},
 };
 
-pub(super) async fn change(client: &mut Client, key: &VolumeKey, change: Change) -> Result<(), Failure> {
-    client.change_volume(v1::ChangeVolumeRequest { volume: Some(key.into()), change: Some(change) }).await?;
-    Ok(())
+/// Returns the notes of the server.
+pub(super) async fn change(
+    client: &mut Client,
+    key: &VolumeKey,
+    change: Change,
+) -> Result<Vec<String>, Failure> {
+    let request = v1::ChangeVolumeRequest { volume: Some(key.into()), change: Some(change) };
+    Ok(client.change_volume(request).await?.into_inner().notes)
 }
 
-pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
+fn print_notes(notes: &[String]) {
+    notes.iter().for_each(|note| eprint(&format!("note: {}\n", client::text::one_line(note))));
+}
+
+/// Adopts a copy, and those that a failover has left beside it if the user has asked for that.
+pub(super) async fn adopt_with_project(
+    client: &mut Client,
+    key: &VolumeKey,
+    copy: Option<CopyId>,
+    scope: Scope,
+) -> Result<(), Failure> {
+    let before = list_again(client, Some(&key.namespace)).await?.volumes;
+    adopt(client, key, copy).await?;
+    let VolumeView { volume, node, .. } = super::get(client, key).await?;
+    let kept =
+        || before.iter().flat_map(|found| found.volume.kept.iter().map(|kept| (&found.volume.key, kept)));
+    // A failover restores all volumes from one backup. Copies of an earlier one can be on the same node.
+    let backup_at =
+        kept().find(|(_, kept)| kept.copy == volume.current).and_then(|(_, kept)| kept.newer_than);
+    let is_left = |kept: &KeptCopy| {
+        kept.copy.node == volume.current.node && backup_at.is_some() && kept.newer_than == backup_at
+    };
+    let mut commands = Vec::new();
+    for (other, left) in kept().filter(|(_, kept)| is_left(kept)) {
+        // An adoption brings back all volumes of its replicas.
+        match (super::get(client, other).await?.volume.current == left.copy, scope) {
+            (true, _) => {}
+            (false, Scope::Project) => adopt(client, other, Some(left.copy.id)).await?,
+            (false, Scope::Volume) => {
+                commands.push(format!("wharf volume adopt {other} --copy {}", left.copy.id))
+            }
+        }
+    }
+    let command = if commands.is_empty() {
+        format!("wharf volume move {key} {node} --project")
+    } else {
+        commands.join("; ")
+    };
+    project::warn_of_separation(client, key, &node, &command).await
+}
+
+async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
     let before = list_again(client, Some(&key.namespace)).await?;
     change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
     super::await_folder(client, key).await?;
@@ -56,8 +103,9 @@ pub(super) async fn empty(client: &mut Client, key: &VolumeKey) -> Result<(), Fa
 
 pub(super) async fn remove_copy(client: &mut Client, key: &VolumeKey, copy: CopyId) -> Result<(), Failure> {
     let removing = change(client, key, Change::RemoveCopy(copy.0));
-    transfer::show(&key.to_string(), || "deleting the copy".to_owned(), removing).await?;
+    let notes = transfer::show(&key.to_string(), || "deleting the copy".to_owned(), removing).await?;
     say(format_args!("copy {copy} of volume {key} deleted"));
+    print_notes(&notes);
     Ok(())
 }
 
@@ -88,8 +136,9 @@ pub async fn remove_volume(client: &mut Client, found: &VolumeView, data: Data) 
         volume: Some(key.into()),
         keeps_data: data == Data::KeepForADay,
     });
-    transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
+    let removed = transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
     say(format_args!("volume {key} deleted"));
+    print_notes(&removed.get_ref().notes);
     if found.is_on_removed_node() {
         eprint("note: its node was removed from the cluster, so the data stays on the disk of that host\n");
     }

@@ -13,29 +13,76 @@ use proto::v1::{
     change_volume_request::{Cancel, Change},
 };
 
-use super::{copies::change, get};
+use super::{
+    copies::change,
+    get,
+    project::{self, Scope},
+};
 use crate::{
     exit::{Code, Failure},
     output::{eprint, progress::Progress, say, warn_of},
     wait::Driver,
 };
 
-/// Starts a move. Ctrl-C ends only the waiting.
-pub(super) async fn start(
+/// Starts a move, and those of its project if the user has asked for that.
+pub(super) async fn start_with_project(
     client: &mut Client,
     key: &VolumeKey,
     to: Option<String>,
+    scope: Scope,
     wait: bool,
 ) -> Result<Code, Failure> {
-    let request = v1::MoveVolumeRequest { volume: Some(key.into()), to };
-    let node = client.move_volume(request).await?.into_inner().node_name;
+    let found = get(client, key).await?;
+    let is_moving = found.transfer.as_ref().is_some_and(|transfer| !transfer.has_failed());
+    let destination = if is_moving { found.transfer_to } else { found.node };
+    // The command can be repeated for the volumes that have stayed behind.
+    let is_done = scope == Scope::Project && to.as_ref() == Some(&destination);
+    let node = if is_done { destination } else { request(client, key, to).await? };
+    let mut moved = vec![key.clone()];
+    match scope {
+        Scope::Volume => {
+            let command = format!("wharf volume move {key} {node} --project");
+            project::warn_of_separation(client, key, &node, &command).await?;
+        }
+        // Each move takes the other volumes of its replicas along.
+        Scope::Project => {
+            while let Some(next) = project::elsewhere(client, key, &node)
+                .await?
+                .iter()
+                .find(|it| !moved.contains(&it.volume.key))
+            {
+                request(client, &next.volume.key, Some(node.clone())).await?;
+                moved.push(next.volume.key.clone());
+            }
+        }
+    }
+    for key in &moved {
+        let code = follow(client, key, &node, wait).await?;
+        if code != Code::Done {
+            return Ok(code);
+        }
+    }
+    Ok(Code::Done)
+}
+
+/// Starts a move, and returns the name of its node.
+async fn request(client: &mut Client, key: &VolumeKey, to: Option<String>) -> Result<String, Failure> {
+    Ok(client
+        .move_volume(v1::MoveVolumeRequest { volume: Some(key.into()), to })
+        .await?
+        .into_inner()
+        .node_name)
+}
+
+/// Ctrl-C ends only the waiting.
+async fn follow(client: &mut Client, key: &VolumeKey, node: &str, wait: bool) -> Result<Code, Failure> {
     if !wait {
         say(format_args!("volume {key} moves to node {node}; `wharf volume ls` shows the progress"));
         return Ok(Code::Done);
     }
     let continues = format!("the move continues, and `wharf volume cancel {key}` ends it");
     let waiting = async |driver: &mut Driver| {
-        while let Some(step) = moves::of_volume(&get(client, key).await?, &node)? {
+        while let Some(step) = moves::of_volume(&get(client, key).await?, node)? {
             driver.progress.show(&key.to_string(), &step);
             driver.pause(POLL_INTERVAL).await;
         }
@@ -52,7 +99,8 @@ pub(super) async fn convert(client: &mut Client, found: VolumeView) -> Result<Co
     if !found.volume.is_host_folder() {
         return Err(Failure::new(format!("{key} is no folder of a host, but a volume already")));
     }
-    let code = start(client, key, Some(found.node.clone()), true).await?;
+    let node = request(client, key, Some(found.node.clone())).await?;
+    let code = follow(client, key, &node, true).await?;
     if code == Code::Done {
         say("its services use the volume now, also after later deploys");
         warn_of(&[

@@ -1,0 +1,63 @@
+//! Finds the volumes that belong with one that is moved or adopted.
+//!
+//! Only the volumes on one node are backed up at one moment. After a failover, those of two nodes would not match.
+
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    volumes::{VolumeView, list_again},
+};
+use model::{VolumeKey, listing::first_few};
+
+use crate::{exit::Failure, output::warn_of};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Volume,
+    Project,
+}
+
+impl From<bool> for Scope {
+    fn from(has_project_flag: bool) -> Scope {
+        if has_project_flag { Scope::Project } else { Scope::Volume }
+    }
+}
+
+/// Returns the other volumes of a namespace that could join one of them on a node, and are neither there nor on their way.
+pub(super) async fn elsewhere(
+    client: &mut Client,
+    key: &VolumeKey,
+    node: &str,
+) -> Result<Vec<VolumeView>, Failure> {
+    let mut all = list_again(client, Some(&key.namespace)).await?.volumes;
+    all.retain(|other| {
+        let is_moving = other.transfer.as_ref().is_some_and(|transfer| !transfer.has_failed());
+        let is_movable = other.volume.membership.is_none() && !other.volume.is_host_folder();
+        // The other slots of a volume are on other nodes on purpose.
+        other.volume.key.name != key.name
+            && other.volume.key.slot == key.slot
+            && is_movable
+            && (if is_moving { &other.transfer_to } else { &other.node }) != node
+    });
+    Ok(all)
+}
+
+/// Warns if a volume with `failover` is on a node without others of its project. `command` would bring them along.
+pub(super) async fn warn_of_separation(
+    client: &mut Client,
+    key: &VolumeKey,
+    node: &str,
+    command: &str,
+) -> Result<(), Failure> {
+    let status = query::status(client, StatusQuery::namespace(&key.namespace)).await?;
+    let fails_over = |key: &VolumeKey| status.fails_over(key);
+    let others = elsewhere(client, key, node).await?;
+    let left = Vec::from_iter(others.iter().map(|other| &other.volume.key).filter(|other| fails_over(other)));
+    if fails_over(key) && !left.is_empty() {
+        warn_of(&[format!(
+            "this separates {key} from {}, so after a failover their data would be of different moments; `{command}` keeps them together",
+            first_few(left, 5)
+        )]);
+    }
+    Ok(())
+}
