@@ -47,6 +47,15 @@ STAND_INS = {
 }
 
 
+def install_stand_ins(cluster: Cluster) -> None:
+    """Lets `wharf host reboot` work if the cluster's folder is in PATH. A host that should reboot has /run/halted."""
+    (cluster.folder / "bin").mkdir()
+    (cluster.folder / "bin/wharf").symlink_to(cluster.program)
+    for name, script in STAND_INS.items():
+        (cluster.folder / name).write_text(script)
+        (cluster.folder / name).chmod(0o755)
+
+
 def switch_off(cluster: Cluster, host: int) -> None:
     """Unlike `Cluster.switch_off`, this loses all data that has not been synced."""
     run(HOST, "off", host)
@@ -220,11 +229,7 @@ class Life:
     def reboots(self) -> None:
         """Runs `wharf host reboot` with a context, because each local socket is away for a time."""
         cluster = self.project.cluster
-        (cluster.folder / "bin").mkdir()
-        (cluster.folder / "bin/wharf").symlink_to(cluster.program)
-        for name, script in STAND_INS.items():
-            (cluster.folder / name).write_text(script)
-            (cluster.folder / name).chmod(0o755)
+        install_stand_ins(cluster)
         token = re.search(r"wharf_access_\S+", self.project.sh("wharf token create laptop --role admin"))[0]
         addresses = " ".join(f"--address {server_on(host)}" for host in HOSTS)
         script = f"""unset WHARF_SOCKET; HOME=$TMPDIR/bin; wharf context add prod {addresses} <<<{token}

@@ -1,22 +1,32 @@
 """Takes the host with the data from projects that have `failover`: WordPress, and one with SQLite, uploads and Redis.
 
 It fails if a program runs on two hosts, if a database is damaged, if a row lacks its upload, if more is lost than stated,
-or if a person is needed although the backup was recent. It prints the loss and the gap of each round. Of 15 seeds, the
-last two have the default times. Needs root and `tests/prepare tools backups redis`, and without --small `wordpress`.
+if a person is needed although the backup was recent, or if a receiver misses a change. It prints the loss and the gap of
+each round. Of 15 seeds, the last two have the default times.
+Needs root and `tests/prepare tools backups redis`, and without --small `wordpress`.
 """
 
 import argparse
 import contextlib
 import json
+import os
 import random
 import sys
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from enum import Enum, auto
 from functools import partial
 from signal import SIGCONT, SIGSTOP
 
-from scenarios.failover.failover import partition, power_loss, pulled_cable
+from scenarios.failover.failover import (
+    install_stand_ins,
+    partition,
+    power_loss,
+    pulled_cable,
+    switch_off,
+)
 from scenarios.failover.stateful import Blog, Notes, Project, Watch, Write, processes
 from scenarios.harness.bucket import URL, Bucket, Outage
 from scenarios.harness.cluster import (
@@ -27,14 +37,18 @@ from scenarios.harness.cluster import (
     Failure,
     enter_private_host,
     expect,
+    path_on,
     run,
     wait_for,
 )
+from scenarios.outages.shop import Receiver
 
 # Each is both the waiting time and the limit for the age of a backup.
-SHORT_S, DEFAULT_S = 30, 300
+SHORT_S, MEDIUM_S, DEFAULT_S = 30, 60, 300
 # The times count from the last contact, which can precede a fault by this much.
 HEARTBEAT_S = 5
+# More than the time after which a restore without progress counts as failed.
+STALL_S = 80
 # Three times the usual lease.
 HICCUP_S = 45
 
@@ -46,9 +60,47 @@ class Backups(Enum):
     ARE_TOO_OLD = auto()
 
 
+@contextlib.contextmanager
+def failing_disk(trial: "Trial", host: int) -> Iterator[None]:
+    """The only disk of a host answers EIO, until the host has been switched off."""
+    run("xfs_io", "-x", "-c", "shutdown", f"{path_on(host, '')}/")
+    yield
+    switch_off(trial.cluster, host)
+    trial.cluster.switch_on(host)
+
+
+@contextlib.contextmanager
+def death_in_reboot(trial: "Trial", host: int) -> Iterator[None]:
+    with ThreadPoolExecutor() as pool:
+        command = pool.submit(trial.cluster.wharf, "host", "reboot", "--yes", f"host-{host}")
+        wait_for("the reboot", lambda: expect(command.done() or path_on(host, "/run/halted").exists(), "none"))
+        if command.done():
+            raise Failure(f"no reboot: {command.result()}")
+        trial.cluster.shut_down(host)
+        try:
+            yield
+        finally:
+            trial.cluster.switch_on(host)
+        command.result()
+
+
+@contextlib.contextmanager
+def brief_return(trial: "Trial", host: int) -> Iterator[None]:
+    """The host is off for most of the waiting time, and dies again before its next backup."""
+    cluster = trial.cluster
+    with trial.bucket.failing(Outage.UNAVAILABLE, [host]):
+        with power_loss(trial, host):
+            time.sleep(trial.limit_s * 0.75)
+        wait_for("the return", cluster.expect_complete)
+        time.sleep(HEARTBEAT_S)
+        switch_off(cluster, host)
+    yield
+    cluster.switch_on(host)
+
+
 ROUNDS = [(fault, backups) for backups in Backups for fault in (power_loss, partition)]
-ROUNDS += [(pulled_cable, Backups.ARE_RUNNING), (pulled_cable, Backups.WORK), (power_loss, Backups.ARE_RUNNING)]
-ROUNDS += [(partition, Backups.ARE_RUNNING), (power_loss, Backups.WORK)]
+ROUNDS += [(pulled_cable, Backups.ARE_RUNNING), (failing_disk, Backups.ARE_RUNNING)]
+ROUNDS += [(fault, Backups.WORK) for fault in (failing_disk, death_in_reboot, brief_return)]
 WITH_DEFAULT_TIMES = [(power_loss, Backups.WORK), (partition, Backups.WORK)]
 
 
@@ -68,6 +120,9 @@ class Trial:
             cluster.add(host)
         for project in projects:
             project.load_images()
+        self.receiver = Receiver(cluster, "team")
+        install_stand_ins(cluster)
+        os.environ["PATH"] = f"{cluster.folder}:{os.environ['PATH']}"
 
     def expect_refusal(self, reason: str) -> None:
         result = self.notes.deploy(True, check=False)
@@ -162,6 +217,7 @@ class Trial:
         names = " and ".join(project.name for project in hit)
         print(f"{time.strftime('%X')} round {seed}: {fault.__name__} of host-{host} with {names}; backups {backups.name}")
         time.sleep(chance.uniform(0, self.limit_s * 0.4))
+        earlier_notices = len(self.receiver.notices)
         with contextlib.ExitStack() as outage, contextlib.ExitStack() as absence:
             if backups is Backups.ARE_RUNNING:
                 self.bucket.await_uploads(host, chance.randint(1, 3))
@@ -175,11 +231,15 @@ class Trial:
             absence.enter_context(fault(self, host))
             cut = time.monotonic()
             if backups is Backups.FAIL_AT_THE_RESTORE:
-                time.sleep(self.limit_s + 30)
+                time.sleep(self.limit_s + STALL_S)
             outage.close()
             waiting = [project for project in hit if self.keeps_waiting(project, cut, others)]
             self.note(backups is not Backups.ARE_TOO_OLD or waiting == hit, "a backup beyond the limit was restored")
             self.failovers += len(hit) - len(waiting)
+            for project in hit:
+                failures = ["stuck"] if backups is Backups.FAIL_AT_THE_RESTORE else []
+                states = ["stuck"] if project in waiting else ["waiting", *failures, "recovered"]
+                print("  messages:", wait_for("messages", partial(self.expect_messages, project, states, earlier_notices)))
             is_removed = bool(waiting) and fault is power_loss
             if is_removed:
                 self.cluster.wharf("backup", "recover-host", f"host-{host}", "--yes")
@@ -189,8 +249,8 @@ class Trial:
         self.settle()
         for project in self.projects:
             lost = self.lost_writes(project)
-            if project not in hit or (project in waiting and not is_removed):
-                self.note(not lost, f"{project.name} has kept its volumes, but lost {lost}")
+            if project not in hit or (project in waiting and not is_removed) or fault is death_in_reboot:
+                self.note(not lost, f"{project.name} should have lost nothing, but lacks {lost}")
                 continue
             resumed = project.first_write(cut, others)
             # Only the old writer can have answered the others.
@@ -212,6 +272,14 @@ class Trial:
         found = [problem for problem in problems if all(word in problem for word in words)]
         expect(found, problems)
         return found[0]
+
+    def expect_messages(self, project: Project, states: list[str], earlier: int) -> list[str]:
+        """Returns the states of a project of which the receiver has heard after some notices."""
+        begun = [notice for notice in self.receiver.notices[earlier:] if notice["event"] == "problem.began"]
+        kinds = [notice["problem"]["kind"] for notice in begun if notice["subject"] == f"project {project.name}"]
+        heard = [kind.removeprefix("failover-") for kind in kinds]
+        expect(set(states) <= set(heard) and heard[-1] == states[-1], f"{states} are not all among {begun}")
+        return heard
 
     def keeps_waiting(self, project: Project, cut: float, others: list[int]) -> bool:
         """Waits until a project accepts writes again, or until `wharf status` says that its backup is too old."""
@@ -253,7 +321,10 @@ class Trial:
 
 
 def limit_of(seed: int) -> int:
-    return SHORT_S if seed % 15 < len(ROUNDS) else DEFAULT_S
+    if seed % 15 >= len(ROUNDS):
+        return DEFAULT_S
+    # The seconds around each loss of power count as age.
+    return MEDIUM_S if ROUNDS[seed % 15][0] is brief_return else SHORT_S
 
 
 def main() -> None:

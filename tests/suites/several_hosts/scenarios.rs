@@ -173,6 +173,11 @@ mod needs_backups {
             fn volumes_fail_over_together_after_a_power_loss() {
                 passes("volume-failover", &["--small", "--rounds", "1", "--data", "1"]);
             }
+
+            #[test]
+            fn volumes_fail_over_after_a_failed_disk_and_a_death_in_a_reboot() {
+                passes("volume-failover", &["--small", "--first", "10", "--rounds", "2", "--data", "1"]);
+            }
         }
 
         /// One test with all rounds would exceed the limit of an hour.
