@@ -4,7 +4,9 @@
 //! to both large files all the time, as a database does. The page cache is warm for both programs.
 //!
 //! The second part measures the longest wait of a client of PostgreSQL with 2 GB on ext4, which has no reflinks.
-//! `WHARF_FILES=0` runs only that.
+//! The parts in [`uploads`] follow. `WHARF_PARTS` selects some of [`PARTS`].
+
+mod uploads;
 
 use std::{
     fs,
@@ -17,12 +19,13 @@ use std::{
 
 use tests::{
     Hosts,
-    application::{Edition, images},
+    application::{Edition, compose::succeed, images},
     cluster::output_of,
     leftovers,
     project::Project,
 };
 
+const PARTS: &str = "files,waits,uploads,index";
 const VOLUMES: &str = "/var/lib/wharf/agent/volumes";
 const SERVICE: &str = "
   db:
@@ -39,6 +42,11 @@ volumes: {rows: {}}";
 const PGBENCH: &str = "wharf exec shop/db -- /usr/lib/postgresql/15/bin/pgbench -U postgres";
 
 pub(crate) fn run() -> Result<(), String> {
+    let parts = std::env::var("WHARF_PARTS").unwrap_or_else(|_| PARTS.to_owned());
+    let parts = Vec::from_iter(parts.split(','));
+    if let Some(unknown) = parts.iter().find(|part| !PARTS.split(',').any(|known| known == **part)) {
+        return Err(format!("WHARF_PARTS has {unknown:?}, which is none of {PARTS}"));
+    }
     let files = std::env::var("WHARF_FILES")
         .map_or(Ok(100_000), |it| it.parse())
         .map_err(|_| "WHARF_FILES is no number")?;
@@ -51,33 +59,51 @@ pub(crate) fn run() -> Result<(), String> {
     project.write(SERVICE);
     let url = format!("http://{}/{}", bucket.direct, storage::BUCKET);
     project.ok(&format!("wharf up -d; {} wharf backup setup {url}/wharf", storage::credentials()));
-    if files == 0 {
-        measure_waits_of_postgres(&hosts, &project);
-        return Ok(());
-    }
-    let there = project.ok(&format!("dirname $(find {VOLUMES}/* -name table1)"));
+    let rig = Rig { hosts: &hosts, project, bucket, url };
     // restic cannot work in a folder of another mount namespace.
-    tests::application::compose::succeed(
-        Command::new("sh").args(["-ec", "mkdir /srv/disk; mount -o loop $TMPDIR/disk /srv/disk"]),
-    );
-    let data = PathBuf::from(there.trim().replace(VOLUMES, "/srv/disk"));
-    host.sh(&format!(
-        "cd {}; for n in 1 2; do shuf -ri 0-999999999 | head -c 1GB >table$n; done",
-        there.trim()
-    ));
-    write_files(&data, 0..files, "first");
+    succeed(Command::new("sh").args(["-ec", "mkdir /srv/disk; mount -o loop $TMPDIR/disk /srv/disk"]));
+    measure(rig.restic("init", Path::new("/")), "restic");
+    images::archive(&host.path("/srv/images.tar"), Edition::Small);
+    host.ok(&["image", "push", "-n", "shop", "/srv/images.tar"]);
+    let run = |part, measure: &dyn Fn()| parts.contains(&part).then(measure);
+    run("files", &|| measure_files(&rig, files));
+    run("index", &|| uploads::measure_index(&rig));
+    run("uploads", &|| uploads::measure_postgres(&rig));
+    run("waits", &|| measure_waits_of_postgres(&hosts, &rig.project));
+    Ok(())
+}
 
-    let restic = |line: &str| {
-        let mut command = storage::restic(&format!("{url}/restic"), "password");
+struct Rig<'a> {
+    hosts: &'a Hosts,
+    project: Project<'a>,
+    bucket: storage::Server,
+    url: String,
+}
+
+impl Rig<'_> {
+    fn restic(&self, line: &str, folder: &Path) -> Command {
+        let mut command = storage::restic(&format!("{}/restic", self.url), "password");
+        command.args(line.split(' ')).args(["--no-cache=false", "--cache-dir"]);
+        command.arg(std::env::temp_dir().join("cache")).current_dir(folder);
         command
-            .args(line.split(' '))
-            .arg("--no-cache=false")
-            .arg("--cache-dir")
-            .arg(std::env::temp_dir().join("cache"));
-        command.current_dir(&data);
-        command
-    };
-    measure(restic("init"), "restic");
+    }
+
+    fn wharf(&self, line: &str) -> Command {
+        self.hosts.cluster.command(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Returns the folder of host 1 that has a file, as restic sees it.
+    fn folder_with(&self, file: &str) -> PathBuf {
+        let there = self.project.ok(&format!("dirname $(find {VOLUMES}/* -name {file} | head -1)"));
+        PathBuf::from(there.trim().replace(VOLUMES, "/srv/disk"))
+    }
+}
+
+fn measure_files(rig: &Rig<'_>, files: usize) {
+    let data = rig.folder_with("table1");
+    let fill = "for n in 1 2; do shuf -ri 0-999999999 | head -c 1GB >table$n; done";
+    succeed(Command::new("sh").args(["-ec", fill]).current_dir(&data));
+    write_files(&data, 0..files, "first");
     println!("{files} files{:>30}{:>24}", "wharf", "restic");
     for (case, ours, theirs) in [
         ("first backup", "backup now shop/data", "backup ."),
@@ -85,24 +111,19 @@ pub(crate) fn run() -> Result<(), String> {
         ("restore", "backup restore shop/data --as shop/copy", "restore latest --target ../.restic"),
     ] {
         write_files(&data, (0..files).step_by(files.div_ceil(100)), case);
-        let theirs = measure(restic(theirs), "/restic ");
-        let ours = measure(hosts.cluster.command(&Vec::from_iter(ours.split(' '))), "backup-worker");
+        let theirs = measure(rig.restic(theirs, &data), "/restic ");
+        let ours = measure(rig.wharf(ours), "backup-worker");
         println!("{case:18}{ours:>24}{theirs:>24}");
     }
-    print_freezes(&hosts.log(1, "agent"));
-    measure_waits_of_postgres(&hosts, &project);
-    Ok(())
+    print_freezes(&rig.hosts.log(1, "agent"));
 }
 
 /// One client updates 200 random rows per second, so all files of the table change all the time.
 fn measure_waits_of_postgres(hosts: &Hosts, project: &Project<'_>) {
-    let host = hosts.host(1);
     hosts
         .host(2)
         .sh(&format!("cd $TMPDIR; truncate -s 12G ext4; mkfs.ext4 -q ext4; mount -o loop ext4 {VOLUMES}"));
-    project.ok("wharf down; wharf node uncordon host-2; wharf node cordon host-1");
-    images::archive(&host.path("/srv/images.tar"), Edition::Small);
-    host.ok(&["image", "push", "-n", "shop", "/srv/images.tar"]);
+    project.ok("wharf down -v --now --yes; wharf node uncordon host-2; wharf node cordon host-1");
     project.write(POSTGRES);
     project.ok("wharf up -d --wait");
     project.ok(&format!("{PGBENCH} --initialize --quiet --scale 135; sync"));

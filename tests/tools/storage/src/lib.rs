@@ -79,6 +79,14 @@ impl Server {
         server
     }
 
+    /// Returns the size of MinIO's files for the objects below a prefix.
+    pub fn stored_bytes(&self, prefix: &str) -> u64 {
+        let folder = self.folder.path().join("data").join(BUCKET).join(prefix);
+        let sizes =
+            Command::new("find").arg(folder).args(["-type", "f", "-printf", "%s\n"]).output().expect("find");
+        String::from_utf8_lossy(&sizes.stdout).lines().filter_map(|size| size.parse::<u64>().ok()).sum()
+    }
+
     /// Returns the URL of the bucket.
     pub fn url(&self) -> String {
         format!("http://{}/{BUCKET}", self.address)
