@@ -18,9 +18,9 @@ pub(crate) fn plan(state: &State, observed: &Observations, service: &Service, no
     let is_halted = service.wanted() == 0 && service.spec.mode == Mode::Replicated;
     let is_awaited = |replica: &Replica| {
         let node = replica.node.and_then(|node| state.node(node));
-        is_deleted
-            || is_halted
-            || node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }))
+        let is_drained = node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }));
+        // A node that returns still reports the result of an attempt.
+        is_deleted || replica.run.is_none() && (is_halted || is_drained)
     };
     for replica in
         state.replicas_of(&service.key).filter(|it| it.desired == Desired::Stopped && is_awaited(it))
