@@ -76,7 +76,9 @@ fn check_unchanged(commit: &str) {
     assert_eq!(shop.ok(replicas), before);
     shop.ok("VERSION=2 wharf up -d --atomic; VERSION=3 /srv/earlier up -d --atomic");
     shop.says("wharf exec web -- sh -c set", 0, &["VERSION='3'"]);
-    shop.ok("/srv/earlier rollout history web; /srv/earlier rollout undo --release --downgrade --wait");
+    let service = if commit == "980c03c4" { "web" } else { "" };
+    shop.ok(&format!("/srv/earlier rollout history {service}"));
+    shop.ok(&format!("/srv/earlier rollout undo {service} --release --downgrade --wait"));
     shop.says("wharf exec web -- sh -c set", 0, &["VERSION='2'"]);
     hosts.end();
 }
