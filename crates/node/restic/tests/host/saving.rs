@@ -370,6 +370,6 @@ fn pages_that_are_rewritten_in_place_cost_small_blocks_and_restic_restores_them(
     assert_eq!(saved.added_bytes >> 20, 0);
     assert_eq!(site.check(), "");
     site.restic("check --read-data");
-    site.restic(&format!("restore {}:{PATH} --target by-restic", saved.id));
-    site.shell("cmp table ../../by-restic/table");
+    site.restic(&format!("restore {} --target by-restic", saved.id));
+    site.shell(&format!("cmp table ../../by-restic{PATH}/table"));
 }
