@@ -24,7 +24,7 @@ use super::{approve, as_cause, cluster::Cluster, remote::Remote};
 use crate::{
     args::{Global, hosts::Reboot},
     exit::{Code, Failure},
-    output::{eprint, say},
+    output::{eprint, say, warn_of},
     signals::with_cleanup,
     verbs::data::backups,
 };
@@ -223,14 +223,18 @@ impl Run<'_> {
         self.cluster.change(node, Change::PrepareReboot(PrepareReboot { is_cancelled: false })).await?;
         self.wait(Duration::ZERO, async |_| Ok(checks::remaining_writer(&self.status().await?, node)))
             .await?;
-        let failed = |failure: Failure| {
-            failure.because(format!("{name} was not rebooted, and its services start again"))
+        let saved = tokio::time::timeout(self.args.timeout, backups::of_volumes(&mut client, &volumes)).await;
+        let cause = match (saved, self.node(node).await?.node.reboot) {
+            (_, None) => {
+                return Err(Failure::new(format!("{name} was not rebooted, because its drain was ended")));
+            }
+            (Ok(Ok(())), Some(model::Reboot::Due { .. })) => return Ok(()),
+            (Ok(Err(failure)), _) => as_cause(&failure),
+            (Ok(Ok(())) | Err(_), _) => "the last backup has taken too long".to_owned(),
         };
-        backups::of_volumes(&mut client, &volumes).await.map_err(failed)?;
-        match self.node(node).await?.node.reboot {
-            Some(model::Reboot::Due { .. }) => Ok(()),
-            _ => Err(failed(Failure::new("the backup has taken too long, or the drain was ended"))),
-        }
+        // Security updates must not depend on the bucket.
+        warn_of(&[format!("if {name} stays away, its projects wait for it, and do not fail over: {cause}")]);
+        Ok(())
     }
 
     async fn reboot(&self, Turn { host, name, node, stage, .. }: &Turn) -> Result<(), Failure> {
