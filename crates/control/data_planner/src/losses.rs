@@ -92,7 +92,7 @@ pub fn prospect<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> O
     let state = cluster.state;
     let after = waiting_time(cluster, volume)?;
     let node = state.node(volume.current.node);
-    let is_lost = node.is_none_or(|node| node.lost_since().is_some());
+    let is_lost = state.has_lost_volumes(volume.current.node);
     if let Some(restore) =
         state.backups().restore(&BackupSubject::Volume(volume.key.clone())).filter(|_| is_lost)
     {
@@ -109,14 +109,12 @@ pub fn prospect<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> O
     if !is_lost {
         return Some(Prospect::Intact(forecast()));
     }
-    let stated = state.failover_of(&volume.key).map(|failover| failover.after).unwrap_or_default();
     let (silence_ends, failure_ends) = match node {
         // The removal of a node confirms that nothing runs there.
         None => (Some(Timestamp(0)), None),
         Some(node) => (
             end_of_silence(cluster, volume, node, after),
-            node.volumes_fail_since()
-                .map(|since| (since + state.settings().node_lost_after + after).max(since + stated)),
+            node.volumes_fail_since().map(|since| since + time_to_loss(state, volume, after)),
         ),
     };
     let has_come = |end: Option<Timestamp>| end.is_some_and(|end| end <= now.cluster);
@@ -148,6 +146,12 @@ pub fn prospect<'a>(cluster: ReportedCopies<'a>, volume: &Volume, now: Now) -> O
 pub fn waiting_time(ReportedCopies { state, .. }: ReportedCopies<'_>, volume: &Volume) -> Option<Millis> {
     state.slot_users(&volume.key).next()?;
     state.volume_group([&volume.key]).users.iter().filter_map(|it| state.recover_after(it.service)).max()
+}
+
+/// Returns the time from a failure to the replacement of a volume. `after` is its [`waiting_time`].
+pub fn time_to_loss(state: &State, volume: &Volume, after: Millis) -> Millis {
+    let stated = state.failover_of(&volume.key).map(|failover| failover.after).unwrap_or_default();
+    (state.settings().node_lost_after + after).max(stated)
 }
 
 /// Returns when a node that is down has stopped the writers of a volume, and has been awaited for long enough.

@@ -25,7 +25,7 @@ pub(crate) fn choose(
     stalled: &[NodeId],
 ) -> Option<Result<NodeId, String>> {
     let ReportedCopies { state, observed } = cluster;
-    let is_up = |node: &NodeId| state.node(*node).is_some_and(|node| node.lost_since().is_none());
+    let is_up = |node: &NodeId| !state.has_lost_volumes(*node);
     let is_unknown = |node: NodeId| is_up(&node) && !observed.is_ready(node);
     let used: BTreeSet<_> = state.used_images().filter_map(|image| image.digest.as_ref()).collect();
     let turn = |subject: &BackupSubject| match subject {

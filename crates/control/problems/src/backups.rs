@@ -23,8 +23,10 @@ pub(super) fn problems(view: &View, now: Now) -> Vec<Problem> {
 fn problem(view: &View, subject: &BackupSubject, now: Now) -> Option<Problem> {
     let (state, volume) = (&view.state, subject.volume());
     // The loss of its node is the problem then.
-    if let Some(key) = volume.filter(|key| !state.is_fully_replicated(key)) {
-        state.node(state.volumes().get(key)?.current.node).filter(|node| node.lost_since().is_none())?;
+    if let Some(key) = volume.filter(|key| !state.is_fully_replicated(key))
+        && state.has_lost_volumes(state.volumes().get(key)?.current.node)
+    {
+        return None;
     }
     let record = state.backups().record(subject);
     let task = match subject {

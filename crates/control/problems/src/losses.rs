@@ -146,8 +146,7 @@ fn is_worth_a_warning(view: &View, volume: &Volume, obstacle: &Obstacle, now: No
 }
 
 fn of_volume(view: &View, volume: &Volume, now: Now) -> Option<Problem> {
-    let (key, node) = (&volume.key, view.state.node(volume.current.node));
-    let is_lost = node.is_none_or(|node| node.lost_since().is_some());
+    let (key, is_lost) = (&volume.key, view.state.has_lost_volumes(volume.current.node));
     let reason = match is_lost.then(|| prospect(copies(view), volume, now)).flatten() {
         Some(Prospect::Blocked { obstacle, is_due: true }) => blocked(view, volume, &obstacle),
         Some(Prospect::Restoring(Some(failure))) => {

@@ -154,6 +154,11 @@ impl State {
         self.nodes.get(&id)
     }
 
+    /// Whether a node is down or removed, or the disk of its volumes has failed.
+    pub fn has_lost_volumes(&self, id: NodeId) -> bool {
+        self.node(id).is_none_or(|node| node.lost_since().is_some())
+    }
+
     /// Returns the name of a node, or its id if it was removed.
     pub fn node_name(&self, id: NodeId) -> String {
         self.node(id).map_or_else(|| id.to_string(), |node| node.info.name.to_string())

@@ -198,7 +198,7 @@ impl<'a> Loss<'a> {
         let lost = state.replicas_on(self.node?).find(|it| it.service == service.key && it.fills_slot())?;
         let volume = state.volumes().get(&state.volume_uses(lost).pop()?.key)?;
         let cluster = ReportedCopies { state, observed };
-        let after = roughly(state.settings().node_lost_after + losses::waiting_time(cluster, volume)?);
+        let after = roughly(losses::time_to_loss(state, volume, losses::waiting_time(cluster, volume)?));
         Some(match losses::prospect(cluster, volume, self.now)? {
             _ if !self.has_quorum => Err("there is no quorum".to_owned()),
             Prospect::Intact(Err(obstacle)) | Prospect::Blocked { obstacle, .. } => Err(obstacle.to_string()),

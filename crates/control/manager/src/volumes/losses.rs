@@ -35,6 +35,11 @@ impl<C: Codec> Manager<C> {
     /// can then write to the empty mount point.
     fn lacks_all_volumes(&self, node: NodeId) -> bool {
         let cluster = self.proposed_copies();
+        let mut held = self.observed.inventory(node).into_iter().flat_map(|it| it.copies.values()).flatten();
+        // Each heartbeat asks, so a healthy node must not cost a pass over all volumes.
+        if held.all(|copy| copy.problem.is_none()) {
+            return false;
+        }
         let there = || cluster.state.volumes().iter().filter(|volume| volume.current.node == node);
         let is_missing = |volume: &Volume| {
             let mut held = cluster.held(&volume.key);
@@ -48,8 +53,8 @@ impl<C: Codec> Manager<C> {
     /// Replaces the volumes that have been lost for long enough.
     pub(super) fn replace_lost_volumes(&mut self, now: Timestamp) {
         let (state, wall) = (self.proposed_state().clone(), self.clock.wall());
-        let is_lost = |node| state.node(node).is_none_or(|node| node.lost_since().is_some());
-        for key in state.volumes().iter().filter(|volume| is_lost(volume.current.node)).map(|it| &it.key) {
+        let lost = state.volumes().iter().filter(|volume| state.has_lost_volumes(volume.current.node));
+        for key in lost.map(|volume| &volume.key) {
             // An earlier step may have replaced it together with another volume.
             let (cluster, mut ids) = (self.proposed_copies(), self.ids.clone());
             let Some(volume) = cluster.state.volumes().get(key) else { continue };

@@ -101,7 +101,7 @@ impl State {
 
     /// Lets another node repeat each restore of a failover whose node was lost while it waited for the others.
     fn forget_fetched_on_lost_nodes(&mut self) {
-        let is_lost = |node: NodeId| self.node(node).is_none_or(|node| node.lost_since().is_some());
+        let is_lost = |node: NodeId| self.has_lost_volumes(node);
         let lost = self
             .backups
             .restores()

@@ -77,7 +77,7 @@ impl State {
     /// Remembers a restore that has just ended without success while the node of its volume is lost.
     fn note_declined(&mut self, subject: &BackupSubject, was_active: bool) {
         let node = subject.volume().and_then(|key| self.volumes.get(key)).map(|volume| volume.current.node);
-        let is_lost = node.is_some_and(|node| self.node(node).is_none_or(|it| it.lost_since().is_some()));
+        let is_lost = node.is_some_and(|node| self.has_lost_volumes(node));
         let is_stored = self.level >= FeatureLevel::GOVERNING_RELEASES;
         let record = self.backups.record_mut(subject.clone());
         let has_ended = record.restore.as_ref().is_some_and(|restore| !restore.is_active());
