@@ -9,8 +9,8 @@ use data_planner::{
 };
 use manager::View;
 use model::{
-    Name, NodeId, Problem, ProblemKind, RolloutPhase, Severity, Subject, Timestamp, Volume, VolumeKey,
-    listing::first_few, schedule::utc,
+    HeldCopy, Name, NodeId, Problem, ProblemKind, RolloutPhase, Severity, Subject, Timestamp, Volume,
+    VolumeCopy, VolumeKey, listing::first_few, schedule::utc,
 };
 use store::ReportedCopies;
 
@@ -46,7 +46,11 @@ pub(super) fn problems(view: &View, now: Now) -> (Vec<Problem>, Vec<Name>) {
             Some(Protection::Stuck(reason)) => (ProblemKind::FailoverStuck, reason),
             Some(Protection::Waiting(_, reason)) => (ProblemKind::FailoverWaiting, reason),
             Some(Protection::Restoring(reason)) => (ProblemKind::FailoverRestoring, reason),
-            Some(Protection::Unprotected(reason)) => (ProblemKind::FailoverUnprotected, reason),
+            Some(Protection::Unprotected(reason)) => {
+                let left =
+                    volumes.iter().find_map(|it| Some(format!("; {}: {}", it.key, recovered(view, it)?)));
+                (ProblemKind::FailoverUnprotected, reason + &left.unwrap_or_default())
+            }
             Some(Protection::Recovered(first, reason)) => {
                 let all = volumes.iter().filter(|volume| recovered(view, volume).is_some());
                 let others = Vec::from_iter(all.map(|volume| &volume.key).filter(|key| **key != first));
@@ -193,18 +197,19 @@ fn blocked(view: &View, volume: &Volume, obstacle: &Obstacle) -> String {
 fn recovered(view: &View, volume: &Volume) -> Option<String> {
     let (left, backup_at) = volume.kept.iter().rev().find_map(|kept| Some((kept.copy, kept.newer_than?)))?;
     let (key, id, node) = (&volume.key, left.id, view.state.node_name(left.node));
-    let is_intact = view.state.node(left.node).is_some_and(|node| node.disk_failure.is_none());
-    let choice = match view.observed.is_ready(left.node) && is_intact {
-        true => format!(
-            "which is back: `wharf volume cp {key} PATH FOLDER --copy {id}` fetches files, `wharf volume adopt {key} \
-             --copy {id} --project` returns to all of them in place of the writes since, and"
-        ),
-        false if view.observed.is_ready(left.node) => "whose disk has failed:".to_owned(),
-        false => "which has not returned:".to_owned(),
+    let is_usable = |(copy, held): (VolumeCopy, &HeldCopy)| copy == left && held.problem.is_none();
+    let is_intact = !view.state.has_lost_volumes(left.node) && copies(view).held(key).any(is_usable);
+    let (condition, command) = match (view.observed.is_ready(left.node), is_intact) {
+        (true, true) => {
+            ("which is back", format!("describe {key}` shows how to fetch, adopt or delete them"))
+        }
+        (true, false) => ("which cannot read them", format!("rm {key} --copy {id}` gives them up")),
+        (false, _) => ("which has not returned", format!("rm {key} --copy {id}` gives them up")),
     };
+    // A message has room for about 300 bytes.
     Some(format!(
-        "it was recovered from the backup of {}. The later writes are only on node {node}, {choice} `wharf volume rm \
-         {key} --copy {id}` gives them up",
+        "it was recovered from the backup of {}. The later writes are only on node {node}, {condition}: `wharf volume \
+         {command}",
         utc(backup_at)
     ))
 }

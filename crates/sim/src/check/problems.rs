@@ -28,7 +28,9 @@ impl World {
         }
         let is_named = |key: &&VolumeKey| {
             let subjects = [Subject::Volume((*key).clone()), Subject::Project(key.namespace.clone())];
-            found.iter().any(|it| subjects.contains(&it.subject))
+            let names_them =
+                |it: &Problem| it.kind == ProblemKind::FailoverStuck || it.reason.contains("later writes");
+            found.iter().any(|it| it.subject == subjects[0] || it.subject == subjects[1] && names_them(it))
         };
         if let Some(key) = self.volumes_with_left_writes(&view.state).find(|key| !is_named(key)) {
             return Some(("the writes that a recovery has left are a problem", key.to_string()));
@@ -73,10 +75,14 @@ impl World {
             {
                 true
             }
-            (ProblemKind::FailoverRecovered, _) => {
-                self.volumes_with_left_writes(&view.state).next().is_some()
+            (ProblemKind::FailoverRecovered, Subject::Project(name)) => {
+                self.volumes_with_left_writes(&view.state).any(|key| key.namespace == *name)
             }
-            (ProblemKind::FailoverStuck, _) => view.state.backups().restores().next().is_some(),
+            (ProblemKind::FailoverStuck, Subject::Project(name)) => {
+                let mut restored =
+                    view.state.backups().restores().filter_map(|(subject, _)| subject.volume());
+                restored.any(|key| key.namespace == *name)
+            }
             (ProblemKind::FailoverUnprotected, _) => {
                 self.backups.was_restored() || self.nodes.iter().any(|node| node.removed_from.is_some())
             }

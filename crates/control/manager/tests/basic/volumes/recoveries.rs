@@ -32,10 +32,7 @@ fn restores_after_the_stated_time_and_keeps_the_newer_data_until_a_user_removes_
 
     test.run("hello n1");
     assert_eq!(test.writers(), [test.volume().current]);
-    assert_contains(
-        &test.problems(),
-        &format!("`wharf volume adopt data.1 --copy {} --project` returns to all of them", newer.id),
-    );
+    assert_contains(&test.problems(), "which is back: `wharf volume describe data.1` shows how to");
     test.pass_hours(100);
     test.run("hello n1; hello n2; hello n3");
     assert!(test.directories().contains(&newer));
