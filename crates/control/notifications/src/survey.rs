@@ -8,6 +8,7 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use model::{
     Author, DeployCursor, EventKind, FeatureLevel, Notice, NoticeEvent, Problem, ProblemKind, Receiver,
     Release, ReleaseState, RevisionNumber, RolloutPhase, Service, ServiceKey, Severity, Subject, Timestamp,
+    Volume,
 };
 use problems::Findings;
 use store::{Observations, State};
@@ -146,7 +147,7 @@ impl Survey {
     /// Returns whether a problem that is not listed may still exist.
     pub(super) fn is_in_doubt(&self, open: &Notice) -> bool {
         let Survey { state, observed, .. } = self;
-        let mut silent = state.nodes().filter(|node| !observed.is_ready(node.info.id));
+        let silent = state.nodes().filter(|node| !observed.is_ready(node.info.id));
         let is_in_doubt = match &open.service {
             Some(key) => {
                 let kept = state
@@ -164,11 +165,17 @@ impl Survey {
                     || state.service(key).is_some_and(|service| is_deploying(service))
                     || nodes.any(|node| !observed.is_ready(node))
             }
-            None => silent.any(|node| {
-                let name = &node.info.name;
-                let subjects = [Subject::Node(name.clone()), Subject::Proxy(Some(name.clone()))];
-                subjects.iter().any(|subject| subject.to_string() == open.subject)
-            }),
+            None => {
+                let is_hidden = |volume: &&Arc<Volume>| {
+                    state.has_lost_volumes(volume.current.node) || !observed.is_ready(volume.current.node)
+                };
+                let volumes =
+                    state.volumes().iter().filter(is_hidden).map(|it| Subject::Volume(it.key.clone()));
+                let names = silent.map(|node| &node.info.name);
+                let hosts =
+                    names.flat_map(|it| [Subject::Node(it.clone()), Subject::Proxy(Some(it.clone()))]);
+                hosts.chain(volumes).any(|subject| subject.to_string() == open.subject)
+            }
         };
         is_in_doubt || !self.findings.is_complete
     }
