@@ -139,7 +139,7 @@ fn newer_option(verb: &BackupVerb) -> Option<&'static str> {
 
 async fn status(client: &mut Client, namespace: Option<&Name>) -> Result<v1::GetBackupsResponse, Failure> {
     let request = v1::GetBackupsRequest { namespace: namespace.map(Name::to_string), lists: false };
-    Ok(client.patient().get_backups(request).await?.into_inner())
+    Ok(client.get_backups(request).await?.into_inner())
 }
 
 async fn change(client: &mut Client, change: Change) -> Result<v1::ChangeBackupsResponse, Failure> {

@@ -42,7 +42,7 @@ async fn follow(
     let (mut progress, mut failures) = (Progress::new(), Vec::new());
     while !open.is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let answer = status(client, None).await?;
+        let answer = status(&mut client.patient(), None).await?;
         for subject in std::mem::take(&mut open) {
             let item = answer.items.iter().find(|item| item.subject == subject && answer.location.is_some());
             if item.is_none()
