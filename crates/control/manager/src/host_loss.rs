@@ -121,6 +121,10 @@ pub fn costs(view: &View, facts: &Facts, host: &Host) -> Vec<Cost> {
     costs.extend(host.node.into_iter().flat_map(|node| images(view, node)));
     costs.extend(host.node.and_then(|node| foreign_records(state, node)));
     costs.sort_by_key(|cost| cost.weight);
+    if host.node.is_some_and(|node| state.node(node).is_some_and(|node| node.down_since.is_some())) {
+        let text = "it is lost already, so this list has only what the cluster has not replaced".to_owned();
+        costs.push(Cost::new("lost-already", Weight::Note, "", text, "see `wharf status`"));
+    }
     costs
 }
 

@@ -45,6 +45,9 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
         Scope::Volumes(_) | Scope::Host(_) | Scope::Cluster(_) => BTreeSet::new(),
     };
     let mut plan = client.restore_backups(request.clone()).await?.into_inner();
+    if request.dry_run && !options.dry_run {
+        eprint("Nothing has changed yet. The plan:\n");
+    }
     print(&text(&plan))?;
     if matches!(scope, Scope::Volumes(_)) {
         let subjects: Vec<BackupSubject> =
