@@ -129,6 +129,12 @@ impl VolumeView {
         })
     }
 
+    /// Returns the name of the node that has the volume once a running transfer has ended.
+    pub fn destination(&self) -> &str {
+        let is_moving = self.transfer.as_ref().is_some_and(|transfer| !transfer.has_failed());
+        if is_moving { &self.transfer_to } else { &self.node }
+    }
+
     /// Returns the name of a node with one of the copies, or its id if it was removed.
     pub fn node_name(&self, id: NodeId) -> String {
         name(&self.nodes, id)

@@ -2,9 +2,9 @@
 
 use client::{
     Client,
-    volumes::{VolumeView, list_again},
+    volumes::{Listing, VolumeView, list_again},
 };
-use model::{CopyId, KeptCopy, Name, Volume, VolumeKey};
+use model::{CopyId, Name, Volume, VolumeCopy, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Adopt, Change},
@@ -37,39 +37,57 @@ pub(super) async fn adopt_with_project(
     copy: Option<CopyId>,
     scope: Scope,
 ) -> Result<(), Failure> {
-    let before = list_again(client, Some(&key.namespace)).await?.volumes;
-    adopt(client, key, copy).await?;
-    let VolumeView { volume, node, .. } = super::get(client, key).await?;
-    let kept =
-        || before.iter().flat_map(|found| found.volume.kept.iter().map(|kept| (&found.volume.key, kept)));
-    // A failover restores all volumes from one backup. Copies of an earlier one can be on the same node.
-    let backup_at =
-        kept().find(|(_, kept)| kept.copy == volume.current).and_then(|(_, kept)| kept.newer_than);
-    let is_left = |kept: &KeptCopy| {
-        kept.copy.node == volume.current.node && backup_at.is_some() && kept.newer_than == backup_at
-    };
+    let before = list_again(client, Some(&key.namespace)).await?;
+    let mut adopted = vec![key];
     let mut commands = Vec::new();
-    for (other, left) in kept().filter(|(_, kept)| is_left(kept)) {
+    // All requests precede the waits, so that Ctrl-C does not divide the project.
+    let VolumeView { volume, node, .. } = adopt(client, key, copy).await?;
+    for (other, left) in left_beside(&before, volume.current) {
+        let command = format!("wharf volume adopt {other} --copy {}", left.id);
         // An adoption brings back all volumes of its replicas.
-        match (super::get(client, other).await?.volume.current == left.copy, scope) {
+        match (super::get(client, other).await?.volume.current == left, scope) {
             (true, _) => {}
-            (false, Scope::Project) => adopt(client, other, Some(left.copy.id)).await?,
-            (false, Scope::Volume) => {
-                commands.push(format!("wharf volume adopt {other} --copy {}", left.copy.id))
+            (false, Scope::Volume) => commands.push(command),
+            (false, Scope::Project) => {
+                let unfinished = |failure: Failure| {
+                    failure.help(format!("{key} is adopted; `{command} --project` adopts the rest"))
+                };
+                adopt(client, other, Some(left.id)).await.map_err(unfinished)?;
+                adopted.push(other);
             }
         }
+    }
+    for key in adopted {
+        report_adoption(client, key, &before).await?;
     }
     let command = if commands.is_empty() {
         format!("wharf volume move {key} {node} --project")
     } else {
         commands.join("; ")
     };
-    project::warn_of_separation(client, key, &node, &command).await
+    project::warn_of_separation(client, key, &node, &command).await;
+    Ok(())
 }
 
-async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
-    let before = list_again(client, Some(&key.namespace)).await?;
+/// Returns the other copies that a failover has left together with one. It restores all volumes from one backup, and
+/// copies of an earlier failover can be on the same node.
+fn left_beside(listing: &Listing, copy: VolumeCopy) -> Vec<(&VolumeKey, VolumeCopy)> {
+    let all =
+        || listing.volumes.iter().flat_map(|it| it.volume.kept.iter().map(|kept| (&it.volume.key, kept)));
+    let Some(backup_at) = all().find(|(_, kept)| kept.copy == copy).and_then(|(_, kept)| kept.newer_than)
+    else {
+        return Vec::new();
+    };
+    let left = all().filter(|(_, kept)| kept.copy.node == copy.node && kept.newer_than == Some(backup_at));
+    left.map(|(key, kept)| (key, kept.copy)).filter(|(_, other)| *other != copy).collect()
+}
+
+async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<VolumeView, Failure> {
     change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
+    super::get(client, key).await
+}
+
+async fn report_adoption(client: &mut Client, key: &VolumeKey, before: &Listing) -> Result<(), Failure> {
     super::await_folder(client, key).await?;
     let listing = list_again(client, Some(&key.namespace)).await?;
     let shown =

@@ -32,17 +32,16 @@ pub(super) async fn start_with_project(
     scope: Scope,
     wait: bool,
 ) -> Result<Code, Failure> {
-    let found = get(client, key).await?;
-    let is_moving = found.transfer.as_ref().is_some_and(|transfer| !transfer.has_failed());
-    let destination = if is_moving { found.transfer_to } else { found.node };
     // The command can be repeated for the volumes that have stayed behind.
-    let is_done = scope == Scope::Project && to.as_ref() == Some(&destination);
-    let node = if is_done { destination } else { request(client, key, to).await? };
+    let node = match to {
+        Some(to) if scope == Scope::Project && get(client, key).await?.destination() == to => to,
+        to => request(client, key, to).await?,
+    };
     let mut moved = vec![key.clone()];
     match scope {
         Scope::Volume => {
             let command = format!("wharf volume move {key} {node} --project");
-            project::warn_of_separation(client, key, &node, &command).await?;
+            project::warn_of_separation(client, key, &node, &command).await;
         }
         // Each move takes the other volumes of its replicas along.
         Scope::Project => {

@@ -31,33 +31,30 @@ pub(super) async fn elsewhere(
 ) -> Result<Vec<VolumeView>, Failure> {
     let mut all = list_again(client, Some(&key.namespace)).await?.volumes;
     all.retain(|other| {
-        let is_moving = other.transfer.as_ref().is_some_and(|transfer| !transfer.has_failed());
         let is_movable = other.volume.membership.is_none() && !other.volume.is_host_folder();
         // The other slots of a volume are on other nodes on purpose.
         other.volume.key.name != key.name
             && other.volume.key.slot == key.slot
             && is_movable
-            && (if is_moving { &other.transfer_to } else { &other.node }) != node
+            && other.destination() != node
     });
     Ok(all)
 }
 
 /// Warns if a volume with `failover` is on a node without others of its project. `command` would bring them along.
-pub(super) async fn warn_of_separation(
-    client: &mut Client,
-    key: &VolumeKey,
-    node: &str,
-    command: &str,
-) -> Result<(), Failure> {
-    let status = query::status(client, StatusQuery::namespace(&key.namespace)).await?;
-    let fails_over = |key: &VolumeKey| status.fails_over(key);
-    let others = elsewhere(client, key, node).await?;
-    let left = Vec::from_iter(others.iter().map(|other| &other.volume.key).filter(|other| fails_over(other)));
-    if fails_over(key) && !left.is_empty() {
+/// The change has been made, so a failed request is ignored.
+pub(super) async fn warn_of_separation(client: &mut Client, key: &VolumeKey, node: &str, command: &str) {
+    let Ok(status) = query::status(client, StatusQuery::namespace(&key.namespace)).await else { return };
+    if !status.fails_over(key) {
+        return;
+    }
+    let others = elsewhere(client, key, node).await.unwrap_or_default();
+    let left =
+        Vec::from_iter(others.iter().map(|other| &other.volume.key).filter(|it| status.fails_over(it)));
+    if !left.is_empty() {
         warn_of(&[format!(
             "this separates {key} from {}, so after a failover their data would be of different moments; `{command}` keeps them together",
             first_few(left, 5)
         )]);
     }
-    Ok(())
 }
