@@ -369,6 +369,7 @@ impl<C: Codec> Manager<C> {
             dual_stack,
             prefer_local,
             serve_unready,
+            fail_open: service.spec.fail_open,
             is_restricted: self.state.first_revision_of_ci(&service.key).is_some(),
             routes: routes::listed(&self.state, service),
             maintenance: service.maintenance.clone(),
@@ -574,7 +575,8 @@ impl<C: Codec> Manager<C> {
     /// instruction stops or is about to restart.
     fn listed_replica(&self, node: &Node, replica: &Replica) -> Option<ListedReplica> {
         let seen = self.observed.replica(replica.id).filter(|_| replica.run.is_none())?;
-        let instruction = self.state.service(&replica.service)?.instruction;
+        let service = self.state.service(&replica.service)?;
+        let instruction = service.instruction;
         if seen.instruction.stops() || instruction != seen.instruction && instruction.ends(replica.slot) {
             return None;
         }
@@ -585,7 +587,7 @@ impl<C: Codec> Manager<C> {
             slot: replica.slot,
             address,
             is_ready: seen.ready_since.is_some() && role != ReplicaRole::Standby,
-            is_slow: seen.is_slow(),
+            is_last_resort: service.spec.is_last_resort(seen),
             role,
             has_ipv6: seen.ipv6.is_some(),
             revision: replica.revision,

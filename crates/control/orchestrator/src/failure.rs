@@ -11,6 +11,8 @@
 //! With `awaitUpgrades`, nothing is rolled back while a new replica may be upgrading its data. A rollback would interrupt
 //! it, and start the older release on half-upgraded data. The rollout stays in progress, so that it and its dependents
 //! continue when the replica becomes ready, and so that a repeated apply changes nothing.
+//!
+//! A check that cannot run fails the rollout before its deadline. If the data may be upgraded, the program stays.
 
 use std::sync::Arc;
 
@@ -64,6 +66,7 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
     // The program itself may work, and the older one might damage the data that it has upgraded.
     let outside_cause = || {
         failed_dependency(draft)
+            .or_else(|| missing_check(draft))
             .map(failed)
             .or_else(|| Some((error_rates::failed_trial(draft)?, PauseCause::ErrorRate)))
     };
@@ -71,6 +74,7 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
         return Verdict::Pause { reason, cause };
     }
     let found = failed_dependency(draft)
+        .or_else(|| missing_check(draft))
         .or_else(|| failed_replica(draft))
         .map(failed)
         .or_else(|| Some((error_rates::failure(draft)?, PauseCause::ErrorRate)))
@@ -88,12 +92,30 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
 /// Whether a new image has started on the data of the old one, in a service with `awaitUpgrades`.
 fn has_upgraded_data(draft: &Draft<'_>) -> bool {
     let revision = |number| draft.state.revision(&draft.service.key, number);
-    let both = revision(draft.target).zip(draft.rollout.from.and_then(revision));
-    draft.service.spec.update.await_upgrades
-        && draft.replicas().any(|replica| replica.revision == draft.target && replica.was_ever_ready())
-        && both.is_some_and(|(new, old)| {
-            draft.service.spec.update.upgraded_mounts(&new.template, &old.template).next().is_some()
-        })
+    let update = &draft.service.spec.update;
+    let has_run =
+        |new: &SlotReplica<'_>| new.was_ever_ready() || new.observed.is_some_and(Observed::lacks_check);
+    // The previous revision may have failed with the same image.
+    let earlier = [draft.rollout.from, rollback_target(draft.state, draft.service, draft.target)];
+    let is_older = |old: &Arc<Revision>| {
+        revision(draft.target)
+            .is_some_and(|new| update.upgraded_mounts(&new.template, &old.template).next().is_some())
+    };
+    update.await_upgrades
+        && draft.replicas().any(|replica| replica.revision == draft.target && has_run(replica))
+        && earlier.into_iter().flatten().filter_map(revision).any(is_older)
+}
+
+/// Returns the reason if the check of a replica cannot run. Replicas of earlier attempts count, because their successors
+/// would have the same image.
+fn missing_check(draft: &Draft<'_>) -> Option<String> {
+    let mut successors = draft.wanted_slots().filter_map(|slot| draft.successor(slot));
+    let new = successors.find(|new| new.observed.is_some_and(Observed::lacks_check))?;
+    let detail = new.message().map(|message| format!(" ({message})")).unwrap_or_default();
+    Some(format!(
+        "{} listens, but the command of its health check is not in the image{detail}",
+        label(draft, &new)
+    ))
 }
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target. A failed stage

@@ -155,13 +155,13 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
     }
 }
 
-/// Whether an unready replica of a revision that has worked gets the requests, because it is only slow and no other one
-/// is available.
+/// Whether an unready replica gets the requests, because no other one is available. Its revision has worked, or cannot
+/// be checked.
 fn is_last_resort(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> bool {
-    available == 0
-        && draft.is_stable(old.revision)
-        && !old.eviction.is_lost()
-        && old.observed.is_some_and(|seen| draft.service.spec.serves_slowly(seen))
+    let Some(seen) = old.observed.filter(|seen| draft.service.spec.is_last_resort(seen)) else {
+        return false;
+    };
+    available == 0 && (draft.is_stable(old.revision) || seen.lacks_check()) && !old.eviction.is_lost()
 }
 
 /// Whether a replica has lost its readiness during a start-first rollout whose new replicas have started, but none of which

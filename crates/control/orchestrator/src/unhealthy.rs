@@ -98,7 +98,7 @@ impl<'a> Hung<'a> {
         let repairs = earlier_repairs(draft, replica.slot);
         let is_replacement =
             repairs.iter().any(|at| *at <= replica.created_at && replica.created_at < *at + GRACE);
-        if !replica.was_ever_ready() && !is_replacement {
+        if !replica.was_ever_ready() && !is_replacement || seen.lacks_check() {
             return None;
         }
         let backoff =
@@ -150,12 +150,11 @@ fn needed_until(
     let (routes, key) = (&draft.observations.route_errors, &draft.service.key);
     let outages = routes.of(key, draft.now).filter(|(_, node, period)| node.is_none() && period.is_problem);
     let given_up = outages.map(|(.., period)| period.since + MOSTLY_UNANSWERED).min();
-    let mut checks = seen.containers.iter().filter_map(|container| container.failed_check.as_ref());
     // Failing routes are the better evidence.
-    let is_answering = given_up.is_none() && checks.any(|check| check.is_answering);
+    let is_answering = given_up.is_none() && seen.failed_checks().any(|check| check.is_answering);
     let by_routes = routes.last_answer(key).map(|at| at + FailedCheck::UNANSWERED);
     let busy = by_routes.max(is_answering.then(|| slow_since + UNKNOWN_ANSWERS));
-    let busy = busy.filter(|_| draft.service.spec.serves_slowly(seen))?;
+    let busy = busy.filter(|_| draft.service.spec.is_last_resort(seen))?;
     let relieved =
         draft.replicas().filter(|other| other.is_ready()).filter_map(|other| other.observed?.ready_since);
     relieved.map(|since| since + grace).chain([busy]).chain(given_up).min()

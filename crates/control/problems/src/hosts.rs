@@ -88,7 +88,7 @@ pub(super) fn is_out(view: &View, service: &ServiceKey, now: Timestamp) -> bool 
             None => view
                 .observed
                 .replica(replica.id)
-                .is_some_and(|seen| seen.ready_since.is_some() || known.spec.serves_slowly(seen)),
+                .is_some_and(|seen| seen.ready_since.is_some() || known.spec.is_last_resort(seen)),
         }
     };
     known.should_serve()

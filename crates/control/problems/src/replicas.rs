@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use manager::View;
 use model::{
     ContainerObserved, ContainerState, Desired, Event, EventKind, ExitCause, LimitHits, Millis, Observed,
-    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ScriptState, ServiceKey,
-    Timestamp, waiting::roughly,
+    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ScriptState, Service,
+    ServiceKey, Timestamp, waiting::roughly,
 };
 
 use super::{critical_if, hosts::LostNodes, releases, workloads::Workload};
@@ -110,6 +110,9 @@ impl Workload<'_> {
         if self.view.observed.replica(replica.id).is_some_and(|seen| seen.timeline.started.is_some()) {
             problem.logs = Some(ProblemLogs { replica: Some(replica.id), ..ProblemLogs::default() });
         }
+        if worst.kind == ProblemKind::NotReady {
+            problem.check_output = self.check_output();
+        }
         if worst.is_in_logs {
             problem.command = format!("wharf logs {} --replica {}", service.key, replica.id);
         }
@@ -182,11 +185,38 @@ impl Workload<'_> {
                     self.service.spec.repairs.restart == model::RestartUnhealthy::Never && since.is_none();
                 let advice =
                     if is_spared { "; wharf restarts it only with `repairs: {restart: always}`" } else { "" };
-                out(ProblemKind::NotReady, format!("is not ready{}{advice}", detail()), since)
+                let words = format!("is not ready{}{}{advice}", detail(), self.circumstances(seen));
+                out(ProblemKind::NotReady, words, since)
             }
             _ => None,
         };
         crashes.chain(unready).chain(self.killed_process(seen)).min_by_key(|trouble| !trouble.is_out)
+    }
+
+    /// Continues the words about a failing check with a dependency that it may test, and the way to keep routes open.
+    fn circumstances(&self, seen: &Observed) -> String {
+        let (state, spec) = (&self.view.state, &self.service.spec);
+        let is_down = |needed: &&Service| {
+            !needed.spec.is_job()
+                && needed.spent_slots().is_empty()
+                && !state.replicas_of(&needed.key).any(|replica| self.may_serve(replica))
+        };
+        let down = state.all_dependencies(self.service).into_values().find(is_down);
+        let mut words =
+            down.map(|it| format!("; it depends on {}, which is down", it.key)).unwrap_or_default();
+        if !spec.routes.is_empty() && seen.fallback().is_some() && !spec.is_last_resort(seen) {
+            words += "; with `failOpen: true`, routes would keep using it while no replica is ready";
+        }
+        words
+    }
+
+    /// Returns the last line that a failing check of any replica has printed.
+    pub(super) fn check_output(&self) -> Option<String> {
+        const MAX_BYTES: usize = 300;
+        let seen = self.replicas().filter_map(|replica| self.view.observed.replica(replica.id));
+        let line =
+            seen.flat_map(|seen| seen.failed_checks()).find_map(|check| check.output.lines().next_back())?;
+        Some(line[..line.floor_char_boundary(MAX_BYTES)].to_owned())
     }
 
     /// Returns the trouble of a container that has survived an OOM kill, as servers with worker processes do.

@@ -144,7 +144,9 @@ impl Workload<'_> {
     pub(super) fn may_serve(&self, replica: &Replica) -> bool {
         let Some(node) = replica.node.and_then(|node| self.view.state.node(node)) else { return false };
         let is_ready = match self.view.observed.replica(replica.id) {
-            Some(seen) => seen.ready_since.is_some(),
+            Some(seen) => {
+                seen.ready_since.is_some() || seen.lacks_check() && self.service.spec.is_last_resort(seen)
+            }
             None => !self.view.observed.is_ready(node.info.id),
         };
         is_ready && replica.fills_slot() && node.down_since.is_none()
@@ -285,7 +287,8 @@ impl Workload<'_> {
             }
         };
         let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
-        Some(Problem { since, logs: Some(logs), command: format!("wharf logs {key} {option}"), ..problem })
+        let (command, check_output) = (format!("wharf logs {key} {option}"), self.check_output());
+        Some(Problem { since, logs: Some(logs), command, check_output, ..problem })
     }
 
     /// Describes a timed pause that errors or a lack of requests prolong, and returns its planned end.

@@ -62,7 +62,7 @@ impl Balancer {
             record: &one.record,
             address: one.address(),
             ipv6: one.ipv6(),
-            is_slow: one.is_slow(),
+            fallback: one.fallback(),
         };
         let replicas: Vec<_> = replicas.map(own).collect();
         // Attempts of runs are only callers.

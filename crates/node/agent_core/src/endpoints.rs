@@ -34,7 +34,7 @@ pub(super) struct OwnReplica<'a> {
     /// `None` until the sandbox is confirmed.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) ipv6: Option<ObservedIpv6>,
-    pub(super) is_slow: bool,
+    pub(super) fallback: Option<model::Fallback>,
 }
 
 /// A service with its replicas on all nodes.
@@ -50,8 +50,8 @@ pub struct ServiceEndpoints {
     pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The revision of each replica that gets connections although it is not ready.
     pub unready: BTreeMap<Ipv4Addr, RevisionNumber>,
-    /// Those of them that also get requests. See [`model::Observed::is_slow`].
-    pub slow: BTreeMap<Ipv4Addr, RevisionNumber>,
+    /// The same for requests. See [`model::ServiceSpec::is_last_resort`].
+    pub last_resorts: BTreeMap<Ipv4Addr, RevisionNumber>,
     /// The replicas that others reach by name over IPv6. Empty unless the service is dual-stack.
     pub with_ipv6: BTreeSet<Ipv4Addr>,
     /// The replicas of this node, if the service prefers them.
@@ -85,11 +85,11 @@ impl ServiceEndpoints {
         Some(Share { percent, addresses: of_new.map(|(address, _)| *address).collect() })
     }
 
-    /// Returns the ready and the slow replicas for the proxy, which applies the split itself: of each revision the
+    /// Returns the ready replicas and the last resorts for the proxy, which applies the split itself: of each revision the
     /// preferred ones, or else all.
     pub fn proxied(&self) -> BTreeMap<Ipv4Addr, RevisionNumber> {
         let mut proxied = self.revisions.clone();
-        proxied.extend(&self.slow);
+        proxied.extend(&self.last_resorts);
         let local: BTreeSet<_> = self.preferred.iter().filter_map(|own| proxied.get(own)).copied().collect();
         proxied.retain(|address, revision| self.preferred.contains(address) || !local.contains(revision));
         proxied
@@ -140,12 +140,13 @@ pub(super) fn services<'a>(
     {
         if let Some(address) = replica.address {
             let assignment = &replica.record.assignment;
+            let settings = replica.fallback.zip(directory.services().get(&assignment.service));
             let listed = ListedReplica {
                 service: assignment.service.clone(),
                 slot: assignment.slot,
                 address,
                 is_ready: replica.record.ready_since.is_some(),
-                is_slow: replica.is_slow,
+                is_last_resort: settings.is_some_and(|(it, of)| it.is_used(of.serve_unready, of.fail_open)),
                 role: replica.record.role(),
                 has_ipv6: replica.ipv6.is_some(),
                 revision: replica.record.listed_revision,
@@ -176,9 +177,10 @@ pub(super) fn services<'a>(
         add_replica(&mut services, replica);
     }
     for service in services.values_mut() {
-        if !service.unready.is_empty() && !service.released().is_empty() {
+        let has_unready = !service.unready.is_empty() || !service.last_resorts.is_empty();
+        if has_unready && !service.released().is_empty() {
             service.unready.clear();
-            service.slow.clear();
+            service.last_resorts.clear();
         }
         service.hold_without_primary();
     }
@@ -221,12 +223,13 @@ fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a m
     let listed = &endpoints.listed;
     if serves {
         endpoints.revisions.insert(replica.address, replica.revision);
-    } else if is_unchecked
-        && listed.serve_unready
-        && (!listed.holds || listed.admits_peers || replica.is_slow)
-    {
-        endpoints.unready.insert(replica.address, replica.revision);
-        endpoints.slow.extend(replica.is_slow.then_some((replica.address, replica.revision)));
+    } else if is_unchecked {
+        if listed.serve_unready && (!listed.holds || listed.admits_peers || replica.is_last_resort) {
+            endpoints.unready.insert(replica.address, replica.revision);
+        }
+        if replica.is_last_resort && (listed.serve_unready || listed.fail_open) {
+            endpoints.last_resorts.insert(replica.address, replica.revision);
+        }
     }
     if replica.has_ipv6 && endpoints.listed.dual_stack {
         endpoints.with_ipv6.insert(replica.address);

@@ -219,6 +219,8 @@ pub struct ProbeFailure {
     pub error: ActionError,
     /// Whether the probe had no result within its timeout.
     pub is_late: bool,
+    /// Whether its command, or one that this calls, does not exist or cannot be executed.
+    pub is_missing: bool,
     /// Set after a timeout, unless the replica shares the network of its host.
     pub connections: Option<Connections>,
     /// See [`model::FailedCheck::output`].
@@ -231,7 +233,7 @@ pub(crate) type Connections = BTreeMap<u32, Option<u32>>;
 
 impl From<ActionError> for ProbeFailure {
     fn from(error: ActionError) -> ProbeFailure {
-        ProbeFailure { error, is_late: false, connections: None, output: String::new() }
+        ProbeFailure { error, is_late: false, is_missing: false, connections: None, output: String::new() }
     }
 }
 

@@ -101,8 +101,12 @@ impl Replica {
     ) {
         let Some(spec) = self.probe_spec(index, kind) else { return };
         let has_timing = self.check_timing(index).is_some();
+        let listens = self.listens();
         let Some(prober) = self.prober(index, kind) else { return };
         let verdict = prober.handle_result(now, &spec, result);
+        if listens {
+            prober.note_missing_command(now);
+        }
         if let (ProbeKind::Readiness, Verdict::Fails(_)) = (kind, &verdict) {
             prober.hurry(now, &spec);
         }

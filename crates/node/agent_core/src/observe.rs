@@ -1,7 +1,8 @@
 //! The observed state of a replica, as reported to the control plane.
 
 use model::{
-    Assignment, ContainerObserved, ContainerState, Desired, FailedCheck, Observed, Phase, ServiceKey, Slot,
+    Assignment, ContainerObserved, ContainerState, Desired, FailedCheck, Fallback, Observed, Phase,
+    ServiceKey, Slot,
 };
 
 use crate::{
@@ -58,13 +59,18 @@ impl Replica {
             hooks: self.observed_hooks(),
             // The main container is the last one.
             closed_ports: self.live.last().map(|main| main.ports.closed.clone()).unwrap_or_default(),
-            listens: self.live.last().is_some_and(|main| main.ports.is_any_open),
+            listens: self.listens(),
         }
     }
 
-    /// See [`Observed::is_slow`].
-    pub(super) fn is_slow(&self) -> bool {
-        self.record.ready_since.is_none() && self.record.timeline.ready.is_some() && self.observed().is_slow()
+    /// See [`Observed::fallback`].
+    pub(super) fn fallback(&self) -> Option<Fallback> {
+        let fails_check = (0..self.live.len()).any(|index| self.failed_check(index).is_some());
+        fails_check.then(|| self.observed().fallback())?
+    }
+
+    pub(super) fn listens(&self) -> bool {
+        self.live.last().is_some_and(|main| main.ports.is_any_open)
     }
 
     fn container_observed(&self, index: usize) -> ContainerObserved {

@@ -122,7 +122,7 @@ mod tests {
             slot: Slot::new(1).unwrap(),
             address: address(number),
             is_ready: true,
-            is_slow: false,
+            is_last_resort: false,
             role: Default::default(),
             has_ipv6: false,
             revision: model::RevisionNumber(1),

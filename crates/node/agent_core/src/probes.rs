@@ -6,6 +6,8 @@
 //!
 //! A container that initializes gets *patient* probes first, at the times of Docker's health checks.
 
+use std::ops::RangeInclusive;
+
 use backoff::Backoff;
 use model::{FailedCheck, Millis, Probe, Timestamp};
 
@@ -16,6 +18,9 @@ const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);
 
 /// The time after the start from which a patient probe is eager, so that a long interval cannot fail a rollout.
 const MAX_PATIENCE: Millis = Millis::from_secs(120);
+
+/// The time for which the command of a probe may be missing while the program listens. Some images install it at the start.
+const MISSING_FOR: Millis = Millis::from_secs(15);
 
 /// The longest pause after a probe that could not run because of the node.
 const NODE_PAUSE: Millis = Millis(1_000);
@@ -48,6 +53,8 @@ pub(super) struct Prober {
     pub(super) last_error: Option<ProbeFailure>,
     /// The time of the last failure before which the program had answered others, while that is recent.
     answered_at: Option<Timestamp>,
+    /// The times of the first and the last of the consecutive failures for a missing command, before any success.
+    missing: Option<RangeInclusive<Timestamp>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +116,10 @@ impl Prober {
             output: output.clone(),
             is_slow: *is_late && matches!(self.pace, Pace::Steady),
             is_answering: self.answered_at.is_some(),
+            cannot_run: self
+                .missing
+                .as_ref()
+                .is_some_and(|span| span.end().since(*span.start()) >= MISSING_FOR),
         })
     }
 
@@ -126,6 +137,7 @@ impl Prober {
             failures: 0,
             last_error: None,
             answered_at: None,
+            missing: None,
         }
     }
 
@@ -192,6 +204,13 @@ impl Prober {
                 }
             }
         }
+    }
+
+    /// Follows a result while the program listens. Before that, it may still install the command.
+    pub(super) fn note_missing_command(&mut self, now: Timestamp) {
+        let is_missing = self.last_error.as_ref().is_some_and(|failure| failure.is_missing);
+        let since = self.missing.as_ref().map_or(now, |span| *span.start());
+        self.missing = (is_missing && !matches!(self.pace, Pace::Steady)).then_some(since..=now);
     }
 
     fn note_answers(&mut self, now: Timestamp, failure: &ProbeFailure) {

@@ -87,8 +87,8 @@ pub struct ListedReplica {
     pub address: Ipv4Addr,
     /// A standby never counts as ready here.
     pub is_ready: bool,
-    /// See [`crate::Observed::is_slow`].
-    pub is_slow: bool,
+    /// See [`crate::ServiceSpec::is_last_resort`]. Leaders below feature level 25 set it regardless of the settings.
+    pub is_last_resort: bool,
     pub role: ReplicaRole,
     /// Whether the replica also has the IPv6 form of its address.
     pub has_ipv6: bool,
@@ -150,6 +150,8 @@ pub struct ListedService {
     pub networks: Vec<Name>,
     /// See [`crate::ServiceSpec::serve_unready`].
     pub serve_unready: bool,
+    /// See [`crate::ServiceSpec::fail_open`].
+    pub fail_open: bool,
     /// Whether other replicas see the virtual address as the source of this service's connections.
     pub calls_from_virtual_address: bool,
     /// Whether the role `ci` has deployed the service, so that its published ports yield to programs of the host.
@@ -372,7 +374,7 @@ mod tests {
             revision,
             address: [10, 64, 1, 2].into(),
             is_ready: true,
-            is_slow: false,
+            is_last_resort: false,
             role: ReplicaRole::Unchecked,
             has_ipv6: false,
         };

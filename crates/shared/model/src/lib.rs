@@ -144,8 +144,8 @@ pub use object::{
     ValueSetDeclaration,
 };
 pub use observed::{
-    ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, Observed, ObservedIpv6, Phase, Stop,
-    Timeline,
+    ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, Fallback, Observed, ObservedIpv6, Phase,
+    Stop, Timeline,
 };
 pub use oidc::{OidcIssuer, OidcKeys, OidcRule};
 pub use on_write::{Checkout, Creation};

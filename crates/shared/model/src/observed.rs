@@ -86,18 +86,30 @@ impl Observed {
         is_now || was_before
     }
 
-    /// Returns whether the replica has been ready since its programs started, and is unready only because checks time out.
-    pub fn is_slow(&self) -> bool {
-        let is_slow = |container: &ContainerObserved| {
-            container.failed_check.as_ref().is_some_and(|check| check.is_slow)
-        };
-        let serves = |container: &ContainerObserved| match container.state {
-            ContainerState::Running { ready, .. } => ready || is_slow(container),
+    /// Returns whether a check keeps the replica from being ready, and says nothing about its program.
+    pub fn lacks_check(&self) -> bool {
+        self.failed_checks().any(|check| check.cannot_run)
+    }
+
+    pub fn failed_checks(&self) -> impl Iterator<Item = &FailedCheck> {
+        self.containers.iter().filter_map(|container| container.failed_check.as_ref())
+    }
+
+    /// Returns the reason to hope that the replica answers requests, if its programs run and only checks fail.
+    pub fn fallback(&self) -> Option<Fallback> {
+        let runs = |container: &ContainerObserved| match container.state {
+            ContainerState::Running { ready, .. } => ready || container.failed_check.is_some(),
             ContainerState::Waiting | ContainerState::BackingOff { .. } => false,
             // An init container, or a sidecar that runs once.
             ContainerState::Ended => true,
         };
-        self.containers.iter().any(is_slow) && self.containers.iter().all(serves)
+        if self.failed_checks().next().is_none() || !self.containers.iter().all(runs) {
+            None
+        } else if self.failed_checks().all(|check| check.is_slow || check.cannot_run) {
+            Some(Fallback::Inconclusive)
+        } else {
+            (self.timeline.ready.is_some() && self.listens).then_some(Fallback::OnceReady)
+        }
     }
 
     /// Returns whether the node failed to prepare the replica, so that no container was ever started. Another node may
@@ -202,6 +214,24 @@ pub struct FailedCheck {
     pub is_slow: bool,
     /// Whether the replica has answered on TCP connections of others within [`FailedCheck::UNANSWERED`].
     pub is_answering: bool,
+    /// Whether its command has been missing for a while, although the program listens. It has never passed then.
+    pub cannot_run: bool,
+}
+
+/// The kinds of unready replicas that routes can use while none is ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fallback {
+    /// Its checks have passed and now only time out, or they cannot run.
+    Inconclusive,
+    /// Its checks fail, but it has been ready, and listens.
+    OnceReady,
+}
+
+impl Fallback {
+    /// The arguments are the settings of [`crate::ServiceSpec`] with these names.
+    pub fn is_used(self, serve_unready: bool, fail_open: bool) -> bool {
+        fail_open || serve_unready && self == Fallback::Inconclusive
+    }
 }
 
 impl FailedCheck {

@@ -115,9 +115,9 @@ impl CheckTiming {
 }
 
 impl ServiceSpec {
-    /// Whether an unready replica gets requests while no other is ready, because its checks only time out.
-    pub fn serves_slowly(&self, seen: &crate::Observed) -> bool {
-        self.serve_unready && seen.is_slow()
+    /// Whether an unready replica gets the requests of routes while no other is ready.
+    pub fn is_last_resort(&self, seen: &crate::Observed) -> bool {
+        seen.fallback().is_some_and(|fallback| fallback.is_used(self.serve_unready, self.fail_open))
     }
 
     /// Returns the time after its start from which a container that is not ready counts as unhealthy. `None` without a

@@ -24,6 +24,8 @@ pub struct Problem {
     pub command: String,
     /// The logs that explain the problem of a service or job.
     pub logs: Option<ProblemLogs>,
+    /// The last line of a failing health check. It can contain secrets, so it is neither stored nor sent to receivers.
+    pub check_output: Option<String>,
     /// The services and jobs that suffer from the problem of another object, sorted. They have no problem of
     /// their own for it.
     pub affected: Vec<ServiceKey>,
@@ -55,6 +57,7 @@ impl Problem {
             since: None,
             command,
             logs: None,
+            check_output: None,
             affected: Vec::new(),
             failing_routes: Vec::new(),
         }

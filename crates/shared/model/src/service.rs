@@ -43,8 +43,10 @@ pub struct ServiceSpec {
     /// Whether a node with ready replicas sends connections to those only, at published ports and the virtual address.
     pub prefer_local: bool,
     /// Whether connections go to replicas that are not ready while none is, except in planned gaps. Routes then use
-    /// only slow ones: [`crate::Observed::is_slow`].
+    /// only those with [`crate::Fallback::Inconclusive`].
     pub serve_unready: bool,
+    /// Whether routes use every [`crate::Fallback`] while no replica is ready.
+    pub fail_open: bool,
     pub routes: Vec<Route>,
     /// Further names of the service for the replicas of its namespace, in lower case.
     pub aliases: Vec<String>,
@@ -81,6 +83,7 @@ impl ServiceSpec {
             dual_stack: false,
             prefer_local: false,
             serve_unready: false,
+            fail_open: false,
             routes: Vec::new(),
             aliases: Vec::new(),
             networks: Vec::new(),
@@ -141,6 +144,7 @@ impl ServiceSpec {
             dual_stack,
             prefer_local,
             serve_unready,
+            fail_open,
             routes,
             aliases,
             networks,
@@ -164,6 +168,7 @@ impl ServiceSpec {
             (*routes != new.routes, "routes"),
             (*aliases != new.aliases, "aliases"),
             (*serve_unready != new.serve_unready, "`serveUnready`"),
+            (*fail_open != new.fail_open, "`failOpen`"),
             (*image_volumes != new.image_volumes, "`imageVolumes`"),
             (*networks != new.networks, "networks"),
             (*backup != new.backup, "backups"),
@@ -198,6 +203,7 @@ impl ServiceSpec {
             dual_stack,
             prefer_local,
             serve_unready,
+            fail_open,
             routes,
             aliases,
             networks,
@@ -248,7 +254,7 @@ impl ServiceSpec {
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),
-            (!update.allow_downgrade.is_empty(), FeatureLevel::GOVERNING_RELEASES),
+            (!update.allow_downgrade.is_empty() || *fail_open, FeatureLevel::GOVERNING_RELEASES),
         ];
         let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));
         used.chain([access, mode, placement.needs()]).fold(template.needs(), FeatureLevel::max)

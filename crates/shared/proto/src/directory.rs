@@ -112,6 +112,7 @@ pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) 
         keeps_outliers: listed.keeps_outliers,
         listens: listed.listens,
         serve_unready: listed.serve_unready,
+        fail_open: listed.fail_open,
         calls_from_virtual_address: listed.calls_from_virtual_address,
         restricted: listed.is_restricted,
     }
@@ -144,6 +145,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
             aliases: wire.aliases,
             networks: field::each_parsed(&wire.networks, "networks")?,
             serve_unready: wire.serve_unready,
+            fail_open: wire.fail_open,
             calls_from_virtual_address: wire.calls_from_virtual_address,
             is_restricted: wire.restricted,
         };
@@ -162,7 +164,7 @@ table::conversions! {
         slot: slot,
         address as address_ipv4: ipv4,
         is_ready: same,
-        is_slow: same,
+        is_last_resort as is_slow: same,
         role: value(v1::ReplicaRole),
         has_ipv6: same,
         revision: newtype(RevisionNumber),

@@ -78,7 +78,12 @@ table::conversions! {
         written as written_bytes: optional_newtype(Bytes),
         failed_check: optional,
     }
-    FailedCheck as container_observed::FailedCheck { output: same, is_slow: same, is_answering: same }
+    FailedCheck as container_observed::FailedCheck {
+        output: same,
+        is_slow: same,
+        is_answering: same,
+        cannot_run: same,
+    }
     LimitHits as container_observed::LimitsReached {
         memory: same,
         pids: same,

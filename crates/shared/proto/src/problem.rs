@@ -24,6 +24,7 @@ table::conversions! {
         since as since_unix_ms: optional_newtype(Timestamp),
         command: same,
         logs: optional,
+        check_output: same,
         affected: list,
         failing_routes: list,
     }

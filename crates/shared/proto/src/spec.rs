@@ -79,6 +79,7 @@ table::conversions! {
         repairs: unless_default,
         replication: value(v1::Replication),
         serve_unready: same,
+        fail_open: same,
         routes: list,
         aliases: same,
         image_volumes: value(v1::ImageVolumes),

@@ -224,7 +224,8 @@ impl Observations {
     }
 
     /// Whether a new replica may be upgrading its data, so that a rollout with `awaitUpgrades` must not end it: it has
-    /// started, can write data, was never available, and its program has not exited. `true` without a report.
+    /// started, can write data, was never available, and its program has not exited. `true` without a report. A check that
+    /// cannot run is no sign of an upgrade.
     ///
     /// The exit of another container does not count while a writer is starting, because it may wait for that writer.
     pub fn may_be_upgrading(&self, state: &State, replica: &Replica, now: Timestamp) -> bool {
@@ -254,7 +255,8 @@ impl Observations {
             spec.mounts.iter().any(may_upgrade)
                 && matches!(container.state, ContainerState::Running { ready: false, .. })
         });
-        let has_failed = seen.containers.last().is_some_and(has_exited)
+        let has_failed = seen.lacks_check()
+            || seen.containers.last().is_some_and(has_exited)
             || !has_starting_writer && seen.containers.iter().any(has_exited);
         let was_available = seen.was_ever_ready_for(service.spec.update.min_ready, now)
             && self.closed_port(state, replica, &service.spec.routes).is_none();

@@ -48,6 +48,10 @@ pub(crate) enum ReplicaEvent {
     Unready,
     /// The program has opened a port, but is not ready.
     Listening,
+    /// The program listens, and its check prints an error.
+    Unhealthy,
+    /// The program has crashed, and runs again in a minute.
+    BackingOff,
     Failed,
     Completed,
     Removed,
@@ -140,7 +144,11 @@ impl Agent {
         seen.ready_since = seen.ready_since.filter(|_| event == ReplicaEvent::Ready);
         seen.phase = match event {
             ReplicaEvent::Prepared => Phase::Prepared,
-            ReplicaEvent::Ready | ReplicaEvent::Unready | ReplicaEvent::Listening => Phase::Running,
+            ReplicaEvent::Ready
+            | ReplicaEvent::Unready
+            | ReplicaEvent::Listening
+            | ReplicaEvent::Unhealthy
+            | ReplicaEvent::BackingOff => Phase::Running,
             ReplicaEvent::Failed | ReplicaEvent::Refused => Phase::Failed,
             ReplicaEvent::Completed => Phase::Completed,
             ReplicaEvent::Removed => Phase::Removed,
@@ -170,6 +178,18 @@ impl Agent {
                 }
             }
             ReplicaEvent::Listening => seen.listens = true,
+            ReplicaEvent::Unhealthy => {
+                seen.listens = true;
+                let output = "GET /health\nno cache".to_owned();
+                main.failed_check = Some(model::FailedCheck { output, ..Default::default() });
+                if let ContainerState::Running { ready, .. } = &mut main.state {
+                    *ready = false;
+                }
+            }
+            ReplicaEvent::BackingOff => {
+                main.state = ContainerState::BackingOff { until: now + model::Millis::from_secs(60) };
+                (main.restarts, main.last_exit) = (main.restarts + 2, Some(exit(1, now)));
+            }
             ReplicaEvent::Prepared | ReplicaEvent::Removed => {}
         }
         seen.clone()

@@ -99,6 +99,7 @@ impl Cluster {
             let (id, kind, severity) = (problem.id(), problem.kind.as_str(), problem.severity.as_str());
             let affected: String = problem.affected.iter().map(|key| format!(" [{key}]")).collect();
             self.printer.say(format!("{id}: {severity} {kind}: {}{affected}", problem.summary()));
+            problem.check_output.iter().for_each(|line| self.printer.say(format!("  prints: {line}")));
         }
         if !found.is_complete {
             self.printer.say("(incomplete)".to_owned());

@@ -528,6 +528,8 @@ fn replica_event(word: &str) -> ReplicaEvent {
         "ready" => ReplicaEvent::Ready,
         "unready" => ReplicaEvent::Unready,
         "listening" => ReplicaEvent::Listening,
+        "unhealthy" => ReplicaEvent::Unhealthy,
+        "backing-off" => ReplicaEvent::BackingOff,
         "failed" => ReplicaEvent::Failed,
         "completed" => ReplicaEvent::Completed,
         "removed" => ReplicaEvent::Removed,

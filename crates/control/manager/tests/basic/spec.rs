@@ -144,6 +144,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),
         "prefer-local" => declaration.spec.prefer_local = value.parse().ok()?,
+        "fail-open" => declaration.spec.fail_open = value.parse().ok()?,
         "serve-unready" => declaration.spec.serve_unready = value.parse().ok()?,
         "await-upgrades" => declaration.spec.update.await_upgrades = value.parse().ok()?,
         "start-period" => {

@@ -281,6 +281,10 @@ impl Script {
                         ..Default::default()
                     });
                 }
+                ["unchecked"] => {
+                    seen.containers[0].failed_check =
+                        Some(model::FailedCheck { cannot_run: true, ..Default::default() });
+                }
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),
                 ["failed", code] => crate::support::failed(seen, now, code.parse().unwrap()),

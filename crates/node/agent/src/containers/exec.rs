@@ -34,23 +34,23 @@ pub(crate) struct Command {
     pub(crate) term: Option<&'static str>,
 }
 
-/// The failure of a command's start.
+/// The failure of a command, or of its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NotStarted {
+pub(crate) struct Unsuccessful {
     pub(crate) error: ActionError,
-    /// The exit code that a shell would report, if the command itself is the reason.
+    /// The exit code. For a failed start, the one that a shell would report, if the command itself is the reason.
     pub(crate) code: Option<u8>,
 }
 
-impl From<ActionError> for NotStarted {
-    fn from(error: ActionError) -> NotStarted {
-        NotStarted { error, code: None }
+impl From<ActionError> for Unsuccessful {
+    fn from(error: ActionError) -> Unsuccessful {
+        Unsuccessful { error, code: None }
     }
 }
 
-impl From<StartError> for NotStarted {
-    fn from(error: StartError) -> NotStarted {
-        NotStarted { error: classify_start(&error), code: error.command_code() }
+impl From<StartError> for Unsuccessful {
+    fn from(error: StartError) -> Unsuccessful {
+        Unsuccessful { error: classify_start(&error), code: error.command_code() }
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn check(
     id: &ContainerId,
     command: &[String],
     output: &mut Vec<u8>,
-) -> Result<(), ActionError> {
+) -> Result<(), Unsuccessful> {
     let open = || {
         let (reader, writer) = pipe()?;
         let stdio = ExecStdio::Fds {
@@ -91,15 +91,20 @@ pub(crate) async fn check(
 
 /// Runs a command without input and output, and fails unless it exits with 0.
 pub(crate) async fn succeed(host: &Host, id: &ContainerId, command: Command) -> Result<(), ActionError> {
-    run(host, id, command, null_stdio()?).await
+    run(host, id, command, null_stdio()?).await.map_err(|failure| failure.error)
 }
 
-async fn run(host: &Host, id: &ContainerId, command: Command, stdio: ExecStdio) -> Result<(), ActionError> {
-    let mut exec = start(host, id, command, stdio).await.map_err(|error| error.error)?;
+async fn run(host: &Host, id: &ContainerId, command: Command, stdio: ExecStdio) -> Result<(), Unsuccessful> {
+    let mut exec = start(host, id, command, stdio).await?;
     match wait(&mut exec).await.map_err(ActionError::of_node)? {
         ExecStatus::Code(0) => Ok(()),
-        ExecStatus::Code(code) => Err(ActionError::of_replica(format!("exit code {code}"))),
-        ExecStatus::Signal(signal) => Err(ActionError::of_replica(format!("killed by signal {signal}"))),
+        ExecStatus::Code(code) => Err(Unsuccessful {
+            error: ActionError::of_replica(format!("exit code {code}")),
+            code: u8::try_from(code).ok(),
+        }),
+        ExecStatus::Signal(signal) => {
+            Err(ActionError::of_replica(format!("killed by signal {signal}")).into())
+        }
     }
 }
 
@@ -123,7 +128,7 @@ pub(crate) async fn start(
     id: &ContainerId,
     mut command: Command,
     stdio: ExecStdio,
-) -> Result<Exec, NotStarted> {
+) -> Result<Exec, Unsuccessful> {
     let id = id.clone();
     let started = host.blocking(move |host| {
         let operation = file_operation(&command.settings);
@@ -148,7 +153,7 @@ pub(crate) async fn start(
         };
         started.map_err(|mut error| {
             values.inspect(|values| values.hide_program(&mut error, &written));
-            NotStarted::from(error)
+            Unsuccessful::from(error)
         })
     });
     started.await.map_err(|error| ActionError::of_node(chain(&error)))?

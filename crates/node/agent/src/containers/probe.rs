@@ -15,7 +15,10 @@ use model::{HostName, Millis};
 use tokio::net::TcpStream;
 
 use crate::{
-    containers::{exec, ports},
+    containers::{
+        exec::{self, Unsuccessful},
+        ports,
+    },
     fault::classify,
     host::Host,
 };
@@ -46,32 +49,38 @@ async fn run_once(
     let mut output = Vec::new();
     let attempt = async {
         match target {
-            ProbeTarget::Tcp { address } => connect(&candidates(*address)).await.map(drop),
+            ProbeTarget::Tcp { address } => Ok(connect(&candidates(*address)).await.map(drop)?),
             ProbeTarget::Http { address, path, host } => {
-                get(&candidates(*address), path, host.as_ref()).await
+                Ok(get(&candidates(*address), path, host.as_ref()).await?)
             }
             ProbeTarget::Exec { command } => exec::check(host, id, command, &mut output).await,
         }
     };
     let begun = tokio::time::Instant::now();
-    let (error, is_late) = match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => {
-            (error, matches!(target, ProbeTarget::Exec { .. }) && begun.elapsed() >= SHORTEST_OWN_LIMIT)
-        }
-        Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")), true),
-    };
+    let (Unsuccessful { error, code }, is_late) =
+        match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => {
+                (error, matches!(target, ProbeTarget::Exec { .. }) && begun.elapsed() >= SHORTEST_OWN_LIMIT)
+            }
+            Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")).into(), true),
+        };
     let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
     let connections = match is_late && has_own_sockets() {
         true => ports::observe(host, id, network::incoming_connections).await,
         false => None,
     };
-    Err(ProbeFailure {
-        error,
-        is_late,
-        connections,
-        output: String::from_utf8_lossy(&output).trim().to_owned(),
-    })
+    let output = String::from_utf8_lossy(&output).trim().to_owned();
+    Err(ProbeFailure { error, is_late, is_missing: lacks_command(code, &output), connections, output })
+}
+
+/// Whether a command could not be executed. `curl || exit 1` hides the exit code for that, but not the shell's message.
+fn lacks_command(code: Option<u8>, output: &str) -> bool {
+    let is_of_shell = |line: &str| {
+        line.split_once(": ").is_some_and(|(program, _)| program.ends_with("sh") && !program.contains(' '))
+            && (line.ends_with(": not found") || line.ends_with(": command not found"))
+    };
+    matches!(code, Some(126 | 127)) || code.is_some() && output.lines().any(is_of_shell)
 }
 
 /// Connects to the first of the addresses that accepts. They have the same port.
@@ -216,6 +225,20 @@ mod tests {
             });
             let result = get(&[address], "/", Some(&"shop.test".parse().unwrap())).await;
             assert_eq!(result.is_ok(), passes, "{statuses:?}");
+        }
+    }
+
+    #[test]
+    fn a_missing_command_is_recognized_by_the_exit_code_or_the_message_of_a_shell() {
+        for (code, output, expected) in [
+            (Some(127), "", true),
+            (Some(1), "/bin/sh: 1: curl: not found", true),
+            (Some(1), "/health.sh: line 3: wget: command not found\nunhealthy", true),
+            (Some(1), "wget: server returned error: HTTP/1.1 404 Not Found", false),
+            (Some(1), "error: table users: not found", false),
+            (None, "sh: curl: not found", false),
+        ] {
+            assert_eq!(lacks_command(code, output), expected, "{output}");
         }
     }
 

@@ -27,7 +27,7 @@ use tokio::{
 use super::{RelayStream, StreamError, attach::Attachment};
 use crate::{
     async_fd,
-    containers::exec::{self, Command, NotStarted},
+    containers::exec::{self, Command, Unsuccessful},
     event::{EventSender, FilesRequest, LoopEvent, OpenFiles},
     host::Host,
     tasks::spawn_contained,
@@ -71,7 +71,7 @@ pub(super) async fn serve(
     }
     let (mut command, pipes) = match begin(host, &target.id, &start, settings).await {
         Ok(started_command) => started_command,
-        Err(NotStarted { error, code }) => {
+        Err(Unsuccessful { error, code }) => {
             if let Some(mut attachment) = attachment {
                 attachment.record(ExitCause::NotStarted { reason: error.reason.clone() });
             }
@@ -216,7 +216,7 @@ async fn begin(
     id: &ContainerId,
     start: &v1::ExecStart,
     settings: v1::ExecSettings,
-) -> Result<(Exec, Pipes), NotStarted> {
+) -> Result<(Exec, Pipes), Unsuccessful> {
     let pipe_error =
         |error: io::Error| ActionError::of_node(format!("cannot create pipes for the command: {error}"));
     let command = Command {

@@ -47,7 +47,7 @@ mod tests {
             slot: Slot::new(1).unwrap(),
             address,
             is_ready: true,
-            is_slow: false,
+            is_last_resort: false,
             role: Default::default(),
             has_ipv6: false,
             revision: RevisionNumber(1),

@@ -195,9 +195,16 @@ fn settings() -> Fields<ServiceSpec> {
         .field(
             "serveUnready",
             "If no replica is ready, whether unready ones get connections by name and at published ports. Routes then \
-             use those that have been ready and whose checks only time out. A change replaces no replica.",
+             use those whose checks have passed and now only time out, or cannot run. A change replaces no replica.",
             BOOLEAN,
             lens!(serve_unready),
+        )
+        .field(
+            "failOpen",
+            "If no replica is ready, whether routes use those that have been ready, instead of answering 503. A change \
+             replaces no replica.",
+            BOOLEAN,
+            lens!(fail_open),
         )
         .field(
             "containerFiles",

@@ -25,6 +25,7 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ("Job", "sessionAffinity", NO_CALLERS),
     ("Job", "preferLocal", NO_CALLERS),
     ("Job", "serveUnready", NO_CALLERS),
+    ("Job", "failOpen", NO_CALLERS),
     ("Job", "dualStack", NO_CALLERS),
     ("Job", "containerFiles", "remove it: each attempt gets new containers"),
     ("Job", "repairs", NO_CALLERS),

@@ -74,6 +74,7 @@ impl ServiceSpec {
             prefer_local: _,
             backup: _,
             serve_unready: _,
+            fail_open: _,
             routes,
             aliases: _,  // Only the own namespace sees them.
             networks: _, // A service joins only those in `Grants::networks`.

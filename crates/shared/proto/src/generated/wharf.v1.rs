@@ -83,6 +83,9 @@ pub struct ServiceSpec {
     /// The time between the loss of a node and the replacement of its volumes. Since feature level 23.
     #[prost(uint64, optional, tag = "31")]
     pub recover_after_ms: ::core::option::Option<u64>,
+    /// Whether routes use replicas that have been ready, while none is. Since feature level 25.
+    #[prost(bool, tag = "32")]
+    pub fail_open: bool,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -2891,6 +2894,9 @@ pub mod container_observed {
         /// Whether the replica has answered on connections of others lately.
         #[prost(bool, tag = "3")]
         pub is_answering: bool,
+        /// Whether its command has been missing for a while, although the program listens.
+        #[prost(bool, tag = "4")]
+        pub cannot_run: bool,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Waiting {}
@@ -9070,6 +9076,9 @@ pub struct Problem {
     /// The routes whose visitors get errors because of the problem.
     #[prost(message, repeated, tag = "17")]
     pub failing_routes: ::prost::alloc::vec::Vec<problem::NamedRoute>,
+    /// The end of the output of a failing health check.
+    #[prost(string, optional, tag = "19")]
+    pub check_output: ::core::option::Option<::prost::alloc::string::String>,
     /// Absent: the cluster.
     #[prost(oneof = "problem::Subject", tags = "3, 4, 5, 6, 7, 8, 9, 10, 16, 18")]
     pub subject: ::core::option::Option<problem::Subject>,
@@ -14403,7 +14412,7 @@ pub mod directory {
         pub revision: u64,
         #[prost(enumeration = "super::ReplicaRole", tag = "7")]
         pub role: i32,
-        /// Whether it has been ready, and is unready only because its checks time out.
+        /// Whether it gets requests while no replica is ready, for example because its checks only time out.
         #[prost(bool, tag = "8")]
         pub is_slow: bool,
     }
@@ -14471,6 +14480,9 @@ pub mod directory {
         /// The revision that all replicas are to have. 0 while a rollout is paused, and from leaders below feature level 24.
         #[prost(uint64, tag = "31")]
         pub revision: u64,
+        /// See `ServiceSpec`.
+        #[prost(bool, tag = "32")]
+        pub fail_open: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

@@ -18,6 +18,9 @@ pub struct Problem {
     pub id: String,
     pub since: Option<Time>,
     pub command: String,
+    /// The last line of a failing health check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_output: Option<String>,
     /// The services and jobs that suffer from the problem.
     pub affected: Vec<Metadata>,
 }
@@ -36,6 +39,7 @@ pub fn problem(found: &model::Problem) -> Problem {
         id: found.id(),
         since: found.since.map(Time),
         command: found.command.clone(),
+        check_output: found.check_output.clone(),
         affected: found.affected.iter().map(|key| Metadata::new(&key.name, &key.namespace)).collect(),
     }
 }

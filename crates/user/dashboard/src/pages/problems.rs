@@ -41,6 +41,7 @@ fn item(problem: &Problem, now: Timestamp) -> Markup {
                     @if let Some(since) = problem.since { span.muted { (widgets::age(since, now)) } }
                 }
                 p.long { (widgets::message(&problem.summary())) }
+                @if let Some(line) = &problem.check_output { p.long { "The check prints " code { (text(line)) } } }
                 @if !problem.affected.is_empty() {
                     p { "Affects " (widgets::service_links(problem.affected.iter().cloned())) }
                 }

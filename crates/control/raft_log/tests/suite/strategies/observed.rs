@@ -102,10 +102,9 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
         cpu,
     });
     let image_probe = option::of(super::spec::probe());
-    let check =
-        option::of((".{0,9}", bool::ANY, bool::ANY).prop_map(|(output, is_slow, is_answering)| {
-            model::FailedCheck { output, is_slow, is_answering }
-        }));
+    let check = option::of((".{0,9}", bool::ANY, bool::ANY).prop_map(|(output, is_slow, is_answering)| {
+        model::FailedCheck { output, is_slow, is_answering, cannot_run: is_slow != is_answering }
+    }));
     (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size()), check)
         .prop_map(|(name, state, restarts, last_exit, image_probe, limits, written, failed_check)| {
             ContainerObserved { failed_check, name, state, restarts, last_exit, image_probe, limits, written }
@@ -367,7 +366,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
             slot,
             address,
             is_ready,
-            is_slow: is_ready != has_ipv6,
+            is_last_resort: is_ready != has_ipv6,
             has_ipv6,
             role: [model::ReplicaRole::Unchecked, model::ReplicaRole::Standby, model::ReplicaRole::Primary]
                 [slot.get() as usize % 3],
@@ -436,6 +435,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                     networks: aliases.iter().filter_map(|alias: &String| alias.parse().ok()).collect(),
                     aliases,
                     serve_unready,
+                    fail_open: serve_unready != prefer_local,
                     calls_from_virtual_address: serve_unready != dual_stack,
                     is_restricted: dual_stack != prefer_local,
                     admits_peers: dual_stack != serve_unready,

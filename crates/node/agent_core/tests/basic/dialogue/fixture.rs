@@ -154,6 +154,7 @@ pub(super) fn listed(options: &[&str]) -> ListedService {
         calls_from_virtual_address: options.contains(&"represents"),
         admits_peers: options.contains(&"admits-peers"),
         serve_unready: options.contains(&"serve-unready"),
+        fail_open: options.contains(&"fail-open"),
         ..ListedService::default()
     }
 }

@@ -139,6 +139,11 @@ impl Dialogue {
                     ports: agent_core::Ports { loopback_only: addresses, ..Default::default() },
                 })
             }
+            // listens ID
+            "listens" => {
+                let ports = agent_core::Ports { is_any_open: true, ..Default::default() };
+                self.send(Event::PortsObserved { id: container(rest[0]), ports })
+            }
             // written ID MEBIBYTES
             "written" => {
                 let written = Bytes(number(rest[1]) << 20);
@@ -323,7 +328,7 @@ impl Dialogue {
                         if !service.demoted.is_empty() {
                             lines.push(format!("  it has demoted {:?}", service.demoted));
                         }
-                        if service.listed.split.is_some() || !service.slow.is_empty() {
+                        if service.listed.split.is_some() || !service.last_resorts.is_empty() {
                             lines.push(format!("  its proxy has {:?}", service.proxied().keys()));
                         }
                     }
@@ -424,7 +429,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         slot: Slot::new(1).unwrap(),
         address: *backend.ip(),
         is_ready,
-        is_slow,
+        is_last_resort: is_slow,
         role,
         has_ipv6: accepts_ipv6,
         revision: RevisionNumber(number(revision)),
@@ -448,13 +453,14 @@ fn ok_or_words(words: &[&str]) -> Result<(), String> {
 }
 
 /// Parses a result: `ok`, a failure of the replica, or after `not-now` a failure of the node.
-/// `late` is a timeout, and the words after `prints` are the output.
+/// `late` is a timeout, `missing` a command that does not exist, and the words after `prints` are the output.
 fn probe_result(words: &[&str]) -> Result<(), agent_core::ProbeFailure> {
     let mut parts = words.splitn(2, |word| *word == "prints");
     let (reason, output) = (parts.next().unwrap(), parts.next().unwrap_or_default().join(" "));
     ok_or_error(reason).map_err(|error| agent_core::ProbeFailure {
         error,
         is_late: reason == ["late"],
+        is_missing: reason == ["missing"],
         connections: None,
         output,
     })

@@ -71,6 +71,7 @@ pub(super) fn with_mode(mut spec: ServiceSpec, mut mode: Mode) -> ServiceSpec {
             spec.placement.rebalance = false;
             spec.aliases.clear();
             spec.serve_unready = false;
+            spec.fail_open = false;
             spec.check_timing.clear();
             spec.repairs = Default::default();
             spec.replication = Default::default();

@@ -89,7 +89,9 @@ fn blocks(problems: &[Problem], clock: &Clock) -> String {
             problem.command.clone(),
         ]
         .map(|text| printable(&one_line(&text)));
-        format!("{heading} ({subject}{age})\n  {reason}\n  $ {command}\n")
+        let output = problem.check_output.as_ref().map(|line| printable(&one_line(line)));
+        let output = output.map(|line| format!("  the check prints: {line}\n")).unwrap_or_default();
+        format!("{heading} ({subject}{age})\n  {reason}\n{output}  $ {command}\n")
     };
     problems.iter().map(block).collect::<Vec<_>>().join("\n")
 }
