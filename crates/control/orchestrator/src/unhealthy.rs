@@ -22,6 +22,8 @@ const GRACE: Millis = Millis::from_secs(15);
 const MOSTLY_UNANSWERED: Millis = Millis::from_secs(180);
 /// The same if the content of their answers is unknown. Those may be the errors of a web server before a hung application.
 const UNKNOWN_ANSWERS: Millis = Millis::from_secs(900);
+/// The time after which a replica counts as hung, although it computes for a caller that still waits.
+const LONGEST_REQUEST: Millis = Millis::from_secs(900);
 /// The pause after the first restart of a slot. It doubles with each further one within `MEMORY`.
 const FIRST_BACKOFF: Millis = Millis::from_secs(60);
 const MEMORY: Millis = Millis::from_secs(6 * 3_600);
@@ -132,9 +134,11 @@ impl<'a> Hung<'a> {
         let next_check = Millis(probe.interval.0 + probe.timeout.0 + GRACE.0);
         let mut reason = seen.message.clone().unwrap_or_else(|| "its health check fails".to_owned());
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
-        let due = due
-            .max(node.since + next_check)
-            .max(needed_until(draft, seen, unhealthy_since.unwrap_or(node.since), grace).unwrap_or_default());
+        let slow_since = unhealthy_since.unwrap_or(node.since);
+        let is_busy = seen.failed_checks().any(|check| check.is_busy);
+        let waits =
+            [needed_until(draft, seen, slow_since, grace), is_busy.then(|| slow_since + LONGEST_REQUEST)];
+        let due = waits.into_iter().flatten().fold(due.max(node.since + next_check), Ord::max);
         Some(Hung { replica: *replica, remedy, reason, due, next_check })
     }
 }

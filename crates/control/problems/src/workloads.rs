@@ -144,6 +144,7 @@ impl Workload<'_> {
     pub(super) fn may_serve(&self, replica: &Replica) -> bool {
         let Some(node) = replica.node.and_then(|node| self.view.state.node(node)) else { return false };
         let is_ready = match self.view.observed.replica(replica.id) {
+            // Other last resorts have checks that speak against them.
             Some(seen) => {
                 seen.ready_since.is_some() || seen.lacks_check() && self.service.spec.is_last_resort(seen)
             }

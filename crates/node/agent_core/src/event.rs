@@ -223,6 +223,10 @@ pub struct ProbeFailure {
     pub is_missing: bool,
     /// Set after a timeout, unless the replica shares the network of its host.
     pub connections: Option<Connections>,
+    /// The sockets among them whose request has no answer yet.
+    pub waiting: BTreeSet<u32>,
+    /// Whether the container has used a processor while the probe waited.
+    pub computes: bool,
     /// See [`model::FailedCheck::output`].
     pub output: String,
 }
@@ -233,7 +237,15 @@ pub(crate) type Connections = BTreeMap<u32, Option<u32>>;
 
 impl From<ActionError> for ProbeFailure {
     fn from(error: ActionError) -> ProbeFailure {
-        ProbeFailure { error, is_late: false, is_missing: false, connections: None, output: String::new() }
+        ProbeFailure {
+            error,
+            is_late: false,
+            is_missing: false,
+            connections: None,
+            waiting: BTreeSet::new(),
+            computes: false,
+            output: String::new(),
+        }
     }
 }
 

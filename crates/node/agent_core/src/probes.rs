@@ -6,7 +6,7 @@
 //!
 //! A container that initializes gets *patient* probes first, at the times of Docker's health checks.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use backoff::Backoff;
 use model::{FailedCheck, Millis, Probe, Timestamp};
@@ -53,6 +53,11 @@ pub(super) struct Prober {
     pub(super) last_error: Option<ProbeFailure>,
     /// The time of the last failure before which the program had answered others, while that is recent.
     answered_at: Option<Timestamp>,
+    /// The same for a failure during which it has computed.
+    computed_at: Option<Timestamp>,
+    /// The callers that have been waiting since the last answer. Later ones do not count, because a program in an endless
+    /// loop keeps getting new ones.
+    waiting: BTreeSet<u32>,
     /// The times of the first and the last of the consecutive failures for a missing command, before any success.
     missing: Option<RangeInclusive<Timestamp>>,
 }
@@ -116,6 +121,7 @@ impl Prober {
             output: output.clone(),
             is_slow: *is_late && matches!(self.pace, Pace::Steady),
             is_answering: self.answered_at.is_some(),
+            is_busy: self.computed_at.is_some() && !self.waiting.is_empty(),
             cannot_run: self
                 .missing
                 .as_ref()
@@ -137,6 +143,8 @@ impl Prober {
             failures: 0,
             last_error: None,
             answered_at: None,
+            computed_at: None,
+            waiting: BTreeSet::new(),
             missing: None,
         }
     }
@@ -215,11 +223,15 @@ impl Prober {
 
     fn note_answers(&mut self, now: Timestamp, failure: &ProbeFailure) {
         let before = self.last_error.as_ref().and_then(|last| last.connections.as_ref());
-        if before.zip(failure.connections.as_ref()).is_some_and(|(before, after)| has_answered(before, after))
-        {
-            self.answered_at = Some(now);
-        }
-        self.answered_at.take_if(|at| now.since(*at) >= FailedCheck::UNANSWERED);
+        let both = before.zip(failure.connections.as_ref());
+        let is_answer = both.is_some_and(|(before, after)| has_answered(before, after));
+        self.waiting = match is_answer || before.is_none() {
+            true => failure.waiting.clone(),
+            false => &self.waiting & &failure.waiting,
+        };
+        let recent = |last: Option<Timestamp>| last.filter(|at| now.since(*at) < FailedCheck::UNANSWERED);
+        self.answered_at = is_answer.then_some(now).or(recent(self.answered_at));
+        self.computed_at = failure.computes.then_some(now).or(recent(self.computed_at));
     }
 
     /// Schedules the next probe. Returns whether this failure counts.
@@ -340,6 +352,30 @@ mod tests {
                 ProbeFailure { is_late: true, connections, ..ActionError::of_replica("late").into() };
             prober.handle_result(now, &probe, Err(failure));
             assert_eq!(prober.failed_check().unwrap().is_answering, expected, "{event}");
+        }
+    }
+
+    #[test]
+    fn a_container_is_busy_while_it_computes_for_a_caller_of_the_first_timeout() {
+        let (probe, mut prober) = (probe(15_000, 1, 1), Prober::steady(Timestamp(0)));
+        for (waiting, computes, expected, event) in [
+            (&[1][..], false, false, "it does nothing"),
+            (&[1, 2], true, true, "it computes"),
+            (&[1, 2], false, true, "a pause"),
+            (&[1, 2], false, false, "a long pause"),
+            (&[2], true, false, "the first caller has given up"),
+        ] {
+            let now = prober.wake().unwrap();
+            prober.begin(now);
+            let failure = ProbeFailure {
+                is_late: true,
+                connections: Some([(1, Some(0)), (2, Some(0))].into()),
+                waiting: waiting.iter().copied().collect(),
+                computes,
+                ..ActionError::of_replica("late").into()
+            };
+            prober.handle_result(now, &probe, Err(failure));
+            assert_eq!(prober.failed_check().unwrap().is_busy, expected, "{event}");
         }
     }
 

@@ -69,4 +69,6 @@ pub use network::{Ipv6, Network, Sandbox};
 pub use overlay::sender_port;
 pub use pin::pinned_sandboxes;
 pub use published::{Affinity, Published, VirtualService, loopback_stand_in};
-pub use sockets::{Listener, PendingRequest, incoming_connections, listeners, pending_requests};
+pub use sockets::{
+    Listener, PendingRequest, incoming_connections, listeners, pending_requests, waiting_callers,
+};

@@ -90,13 +90,21 @@ pub struct PendingRequest {
 /// Returns the requests of the last half minute at the TCP ports of the calling thread's network namespace that have no
 /// answer yet, also those that the program has not accepted.
 pub fn pending_requests() -> Result<BTreeSet<PendingRequest>, crate::Error> {
-    const MAX_AGE_MS: u32 = 30_000;
+    requests_younger_than(30_000)
+}
+
+/// Returns the sockets of such requests of any age.
+pub fn waiting_callers() -> Result<BTreeSet<u32>, crate::Error> {
+    Ok(requests_younger_than(u32::MAX)?.into_iter().map(|request| request.socket).collect())
+}
+
+fn requests_younger_than(max_age_ms: u32) -> Result<BTreeSet<PendingRequest>, crate::Error> {
     let pending = |_: Listener, body: &[u8]| {
         let info = find(body.get(uapi::ATTRIBUTES..)?, &[uapi::INET_DIAG_INFO])?;
         let (age_ms, sent_segments) =
             (number(info, uapi::LAST_DATA_RECV)?, number(info, uapi::DATA_SEGS_OUT)?);
         let is_last = sent_segments == 0 || age_ms < number(info, uapi::LAST_DATA_SENT)?;
-        let is_pending = number(info, uapi::DATA_SEGS_IN)? > 0 && is_last && age_ms < MAX_AGE_MS;
+        let is_pending = number(info, uapi::DATA_SEGS_IN)? > 0 && is_last && age_ms < max_age_ms;
         is_pending.then_some(PendingRequest { socket: number(body, uapi::COOKIE)?, sent_segments })
     };
     Ok(list_incoming(uapi::ESTABLISHED, pending)?.into_iter().collect())

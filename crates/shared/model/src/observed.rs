@@ -216,6 +216,8 @@ pub struct FailedCheck {
     pub is_answering: bool,
     /// Whether its command has been missing for a while, although the program listens. It has never passed then.
     pub cannot_run: bool,
+    /// Whether the container computes, while a caller has been waiting since its last answer or successful check.
+    pub is_busy: bool,
 }
 
 /// The kinds of unready replicas that routes can use while none is ready.

@@ -83,6 +83,7 @@ table::conversions! {
         is_slow: same,
         is_answering: same,
         cannot_run: same,
+        is_busy: same,
     }
     LimitHits as container_observed::LimitsReached {
         memory: same,

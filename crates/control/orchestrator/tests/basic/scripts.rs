@@ -273,11 +273,12 @@ impl Script {
                 ["standby"] => seen.is_primary = false,
                 ["listening"] => seen.listens = true,
                 ["unready"] => crate::support::unready(seen, now),
-                [kind @ ("slow" | "overloaded")] => {
+                [kind @ ("slow" | "overloaded" | "busy")] => {
                     crate::support::unready(seen, now);
                     seen.containers[0].failed_check = Some(model::FailedCheck {
                         is_slow: true,
                         is_answering: *kind == "overloaded",
+                        is_busy: *kind == "busy",
                         ..Default::default()
                     });
                 }

@@ -12,7 +12,7 @@ use http_body_util::Empty;
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use model::{HostName, Millis};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
     containers::{
@@ -20,11 +20,17 @@ use crate::{
         ports,
     },
     fault::classify,
-    host::Host,
+    host::{Host, runtime_id},
 };
 
 /// A command that fails after this time has probably reached a time limit of its own, as `curl --max-time` has.
 const SHORTEST_OWN_LIMIT: Duration = Duration::from_secs(1);
+
+/// The time in which the command of a probe may still use a processor for its own start.
+const OWN_START: Duration = Duration::from_millis(500);
+
+/// A container computes if it uses at least one in so many parts of a processor.
+const COMPUTING_SHARE: u32 = 20;
 
 /// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.
 pub(crate) async fn run(
@@ -56,31 +62,62 @@ async fn run_once(
             ProbeTarget::Exec { command } => exec::check(host, id, command, &mut output).await,
         }
     };
-    let begun = tokio::time::Instant::now();
-    let (Unsuccessful { error, code }, is_late) =
-        match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => {
-                (error, matches!(target, ProbeTarget::Exec { .. }) && begun.elapsed() >= SHORTEST_OWN_LIMIT)
-            }
-            Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")).into(), true),
-        };
-    let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
-    let connections = match is_late && has_own_sockets() {
-        true => ports::observe(host, id, network::incoming_connections).await,
-        false => None,
+    let (begun, limit) = (Instant::now(), Duration::from_millis(timeout.0));
+    let mut used_before = None;
+    let measure = async {
+        tokio::time::sleep(OWN_START.min(limit / 2)).await;
+        used_before = processor_time(host, id).await;
+        std::future::pending().await
     };
+    let result = tokio::select! {
+        result = tokio::time::timeout(limit, attempt) => result,
+        never = measure => never,
+    };
+    let (Unsuccessful { error, code }, is_late) = match result {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => {
+            (error, matches!(target, ProbeTarget::Exec { .. }) && begun.elapsed() >= SHORTEST_OWN_LIMIT)
+        }
+        Err(_) => (ActionError::of_replica(format!("no answer within {timeout}")).into(), true),
+    };
+    let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
     let output = String::from_utf8_lossy(&output).trim().to_owned();
-    Err(ProbeFailure { error, is_late, is_missing: lacks_command(code, &output), connections, output })
+    let is_missing = matches!(target, ProbeTarget::Exec { command } if lacks_command(command, code, &output));
+    let mut failure = ProbeFailure { is_late, is_missing, output, ..error.into() };
+    if is_late && has_own_sockets() {
+        failure.computes = used_before.zip(processor_time(host, id).await).is_some_and(|(before, after)| {
+            after.used.saturating_sub(before.used) * COMPUTING_SHARE >= after.at - before.at
+        });
+        failure.connections = ports::observe(host, id, network::incoming_connections).await;
+        failure.waiting = ports::observe(host, id, network::waiting_callers).await.unwrap_or_default();
+    }
+    Err(failure)
+}
+
+/// The processor time of a container since its start.
+#[derive(Clone, Copy)]
+struct ProcessorTime {
+    used: Duration,
+    at: Instant,
+}
+
+async fn processor_time(host: &Host, id: &ContainerId) -> Option<ProcessorTime> {
+    let id = runtime_id(id).ok()?;
+    let usage = host.blocking(move |host| host.runtime.usage(&id)).await.ok()?.ok()?;
+    Some(ProcessorTime { used: Duration::from_nanos(usage.cpu_ns?), at: Instant::now() })
 }
 
 /// Whether a command could not be executed. `curl || exit 1` hides the exit code for that, but not the shell's message.
-fn lacks_command(code: Option<u8>, output: &str) -> bool {
+/// With `curl || wget`, the other command has decided.
+fn lacks_command(command: &[String], code: Option<u8>, output: &str) -> bool {
     let is_of_shell = |line: &str| {
         line.split_once(": ").is_some_and(|(program, _)| program.ends_with("sh") && !program.contains(' '))
             && (line.ends_with(": not found") || line.ends_with(": command not found"))
     };
-    matches!(code, Some(126 | 127)) || code.is_some() && output.lines().any(is_of_shell)
+    let mut alternatives = command.iter().flat_map(|word| word.split("||").skip(1));
+    let gives_up = alternatives.all(|rest| matches!(rest.split_whitespace().next(), Some("exit" | "false")));
+    matches!(code, Some(126 | 127))
+        || code.is_some() && gives_up && output.lines().next_back().is_some_and(is_of_shell)
 }
 
 /// Connects to the first of the addresses that accepts. They have the same port.
@@ -230,15 +267,17 @@ mod tests {
 
     #[test]
     fn a_missing_command_is_recognized_by_the_exit_code_or_the_message_of_a_shell() {
-        for (code, output, expected) in [
-            (Some(127), "", true),
-            (Some(1), "/bin/sh: 1: curl: not found", true),
-            (Some(1), "/health.sh: line 3: wget: command not found\nunhealthy", true),
-            (Some(1), "wget: server returned error: HTTP/1.1 404 Not Found", false),
-            (Some(1), "error: table users: not found", false),
-            (None, "sh: curl: not found", false),
+        for (script, code, output, expected) in [
+            ("curl", Some(127), "", true),
+            ("curl || exit 1", Some(1), "/bin/sh: 1: curl: not found", true),
+            ("/health.sh", Some(1), "/health.sh: line 3: wget: command not found", true),
+            ("/health.sh", Some(1), "/health.sh: line 3: jq: command not found\nstarting", false),
+            ("curl || wget -q || exit 1", Some(1), "sh: curl: not found", false),
+            ("wget", Some(1), "wget: server returned error: HTTP/1.1 404 Not Found", false),
+            ("check", Some(1), "error: table users: not found", false),
+            ("curl; sleep 9", None, "sh: curl: not found", false),
         ] {
-            assert_eq!(lacks_command(code, output), expected, "{output}");
+            assert_eq!(lacks_command(&[script.to_owned()], code, output), expected, "{script}: {output}");
         }
     }
 

@@ -2897,6 +2897,9 @@ pub mod container_observed {
         /// Whether its command has been missing for a while, although the program listens.
         #[prost(bool, tag = "4")]
         pub cannot_run: bool,
+        /// Whether the container computes, while a caller has been waiting since before the check began to time out.
+        #[prost(bool, tag = "5")]
+        pub is_busy: bool,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Waiting {}

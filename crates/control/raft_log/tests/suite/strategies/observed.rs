@@ -103,7 +103,13 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
     });
     let image_probe = option::of(super::spec::probe());
     let check = option::of((".{0,9}", bool::ANY, bool::ANY).prop_map(|(output, is_slow, is_answering)| {
-        model::FailedCheck { output, is_slow, is_answering, cannot_run: is_slow != is_answering }
+        model::FailedCheck {
+            output,
+            is_slow,
+            is_answering,
+            cannot_run: is_slow != is_answering,
+            is_busy: !is_slow,
+        }
     }));
     (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size()), check)
         .prop_map(|(name, state, restarts, last_exit, image_probe, limits, written, failed_check)| {

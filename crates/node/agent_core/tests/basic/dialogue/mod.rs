@@ -462,6 +462,8 @@ fn probe_result(words: &[&str]) -> Result<(), agent_core::ProbeFailure> {
         is_late: reason == ["late"],
         is_missing: reason == ["missing"],
         connections: None,
+        waiting: Default::default(),
+        computes: false,
         output,
     })
 }
