@@ -40,8 +40,13 @@ impl Replica {
     }
 
     fn probe_if_due(&mut self, index: usize, now: Timestamp, out: &mut Effects) {
+        let has_initialized = self.record.assignment.initializes_until_listening && self.listens();
         for kind in ProbeKind::ALL {
-            if self.prober(index, kind).is_some_and(|prober| prober.begin(now)) {
+            let Some(prober) = self.prober(index, kind) else { continue };
+            if has_initialized {
+                prober.end_patience(now);
+            }
+            if prober.begin(now) {
                 self.probe(index, kind, now, out);
             }
         }

@@ -109,6 +109,13 @@ impl Prober {
         Prober::new(schedule.after(schedule.started).unwrap_or(schedule.started), Pace::Patient(schedule))
     }
 
+    pub(super) fn end_patience(&mut self, now: Timestamp) {
+        if matches!(self.pace, Pace::Patient(_)) && !self.in_flight {
+            let Prober { next_at, pace, .. } = Prober::eager(now);
+            (self.next_at, self.pace) = (next_at, pace);
+        }
+    }
+
     /// Returns the time from the start to the first probe, while a patient prober has no result.
     pub(super) fn first_pause(&self) -> Option<Millis> {
         let Pace::Patient(schedule) = self.pace else { return None };
@@ -244,7 +251,7 @@ impl Prober {
             Pace::Patient(schedule) => {
                 match schedule.after(now) {
                     Some(at) => self.next_at = at,
-                    None => *self = Prober::eager(now),
+                    None => self.end_patience(now),
                 }
                 false
             }

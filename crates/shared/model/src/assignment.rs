@@ -31,6 +31,9 @@ pub struct Assignment {
     pub check_timing: CheckTimings,
     /// Whether the program starts for the first time: its service was never stable, or one of its volumes is new.
     pub initializes: bool,
+    /// Set if it has an earlier volume or none, as after `down`. The temporary servers of databases accept only local
+    /// connections.
+    pub initializes_until_listening: bool,
     /// Set if the namespace is restricted.
     pub restriction: Option<Arc<crate::Restriction>>,
 }

@@ -65,6 +65,7 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                     .map(|(name, timing)| (name.to_string(), timing.into()))
                     .collect(),
                 initializes: assignment.initializes,
+                initializes_until_listening: assignment.initializes_until_listening,
                 restriction: assignment.restriction.as_deref().map(Into::into),
             });
         }
@@ -111,6 +112,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         instruction: field::optional(wire.instruction, "instruction")?.unwrap_or_default(),
         check_timing: wire.check_timing.into_iter().map(timing).collect::<Result<_, DecodeError>>()?,
         initializes: wire.initializes,
+        initializes_until_listening: wire.initializes_until_listening,
         restriction: field::optional(wire.restriction, "restriction")?.map(Arc::new),
     })
 }

@@ -167,10 +167,12 @@ fn assignment(
         membership.set_variables(Arc::make_mut(&mut template));
     }
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
+    let data_age = check_timing(state, replica).and_then(|_| data_age(state, replica));
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),
         check_timing: check_timing(state, replica).cloned().unwrap_or_default(),
-        initializes: check_timing(state, replica).is_some() && initializes(state, replica),
+        initializes: data_age.is_some(),
+        initializes_until_listening: data_age == Some(DataAge::PartlyNew),
         replica: id,
         service: replica.service.clone(),
         slot: replica.slot,
@@ -192,17 +194,31 @@ fn check_timing<'a>(state: &'a State, replica: &Replica) -> Option<&'a CheckTimi
     (replica.run.is_none() && !timing.is_empty()).then_some(timing)
 }
 
-/// A volume is also new if an earlier replica of the same rollout has created it.
-fn initializes(state: &State, replica: &Replica) -> bool {
-    let Some(service) = state.service(&replica.service) else { return false };
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DataAge {
+    /// All volumes are new.
+    New,
+    /// The service or one of its volumes is new.
+    PartlyNew,
+}
+
+/// `None` if a replica has nothing to initialize. A volume is also new if an earlier replica of the same rollout has
+/// created it.
+fn data_age(state: &State, replica: &Replica) -> Option<DataAge> {
+    let service = state.service(&replica.service)?;
     let since = match service.rollout.phase.is_over() {
         true => replica.created_at,
         false => replica.created_at.min(service.rollout.started_at),
     };
     let is_new =
-        |used: &VolumeUse| state.volumes().get(&used.key).is_some_and(|volume| volume.created_at >= since);
-    state.revisions(&service.key).all(|revision| revision.status != RevisionStatus::Stable)
-        || state.volume_uses(replica).iter().any(is_new)
+        |used: &&VolumeUse| state.volumes().get(&used.key).is_some_and(|volume| volume.created_at >= since);
+    let uses = state.volume_uses(replica);
+    let was_stable = state.revisions(&service.key).any(|revision| revision.status == RevisionStatus::Stable);
+    match uses.iter().filter(is_new).count() {
+        0 if was_stable => None,
+        new if new > 0 && new == uses.len() => Some(DataAge::New),
+        _ => Some(DataAge::PartlyNew),
+    }
 }
 
 fn is_being_deployed(state: &State, replica: &Replica) -> bool {

@@ -42,6 +42,7 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,
+        initializes_until_listening: false,
     }
 }
 

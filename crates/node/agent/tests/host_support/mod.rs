@@ -341,6 +341,7 @@ impl TestHost {
             instruction: Default::default(),
             check_timing: Default::default(),
             initializes: false,
+            initializes_until_listening: false,
         }
     }
 

@@ -8467,6 +8467,9 @@ pub struct Assignment {
     /// The service was never stable, or a volume of the replica is new.
     #[prost(bool, tag = "26")]
     pub initializes: bool,
+    /// With `initializes`: the replica has an earlier volume or none, so it has initialized once it listens.
+    #[prost(bool, tag = "27")]
+    pub initializes_until_listening: bool,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]

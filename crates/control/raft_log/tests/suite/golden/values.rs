@@ -545,6 +545,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,
+        initializes_until_listening: false,
     };
     let second = Assignment { replica: ReplicaId(2), slot: slot(2), ..first.clone() };
     let other =

@@ -187,6 +187,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
             },
             check_timing: super::spec::check_timing(pick as u64),
             initializes: pick % 7 == 0,
+            initializes_until_listening: pick % 14 == 0,
         };
         replicas.into_iter().map(assignment).collect()
     })

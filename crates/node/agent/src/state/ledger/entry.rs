@@ -235,6 +235,7 @@ pub(super) mod tests {
             instruction: Default::default(),
             check_timing: Default::default(),
             initializes: false,
+            initializes_until_listening: false,
         };
         let mut record = Record::new(assignment, Timestamp(5));
         (record.is_primary, record.timeline.promoted) = (true, Some(Timestamp(8)));

@@ -15,6 +15,7 @@ pub(super) struct Templates {
     attempts: BTreeMap<String, AttemptRules>,
     stop_first: Vec<String>,
     keep_files: Vec<String>,
+    with_data: Vec<String>,
     /// The timing of the main container, and whether it initializes.
     timings: BTreeMap<String, (CheckTiming, bool)>,
     /// The volume that takes the files of a stopped replica.
@@ -44,6 +45,7 @@ impl Templates {
                     interval: span("interval="),
                     ..CheckTiming::default()
                 };
+                self.with_data.extend(options.contains(&"until-listening").then(|| name.to_string()));
                 self.timings.insert(name.to_string(), (timing, options.contains(&"initializes")));
             }
             ("attempts", [name, options @ ..]) => {
@@ -99,6 +101,7 @@ impl Templates {
                 .into_iter()
                 .collect(),
             initializes: self.timings.get(template).is_some_and(|(_, initializes)| *initializes),
+            initializes_until_listening: self.with_data.iter().any(|name| name == template),
         }
     }
 }

@@ -53,7 +53,7 @@ impl Dialogue {
         match *command {
             // template NAME key=value..., container NAME ROLE CONTAINER key=value...
             // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
-            // timing NAME [initializes] [period=MILLISECONDS] [interval=MILLISECONDS]
+            // timing NAME [initializes] [until-listening] [period=MILLISECONDS] [interval=MILLISECONDS]
             // keeps-files NAME
             // next-volume NAME VOLUME COPY: comes with the stop of its replicas.
             "template" | "container" | "attempts" | "keeps-files" | "next-volume" | "timing" => {

@@ -552,6 +552,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,
+        initializes_until_listening: false,
     }
 }
 
