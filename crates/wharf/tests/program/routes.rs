@@ -32,6 +32,7 @@ fn listed(state: State, reason: Option<&str>) -> v1::ListRoutesResponse {
         service: Some(v1::ServiceKey { namespace: "default".to_owned(), name: "web".to_owned() }),
         route: Some(route()),
         certificate: Some(certificate),
+        ready_replicas: 2,
         ..Default::default()
     };
     let proxy = v1::NodeProxy { node_name: "vm".to_owned(), is_listening: true, ..Default::default() };
@@ -224,6 +225,7 @@ fn a_route_that_needs_the_new_revision_does_not_fail_a_rollout_that_awaits_promo
     web.service = Some((&stored).into());
     let mut answer = listed(State::Valid, None);
     answer.routes[0].problem = Some("revision 1 lacks the port".to_owned());
+    answer.routes[0].ready_replicas = 0;
     let fake = Fake::start(Script { services: vec![web], routes: vec![answer], ..Script::default() });
     let ended = run(&fake, "wait web --timeout 2m");
     assert!(ended.code == 10 && ended.stderr.contains("does not work yet: revision 1 lacks"), "{ended:#?}");

@@ -110,6 +110,16 @@ fn update(route: &RouteView, mut verdict: Verdict, status: &ClusterStatus, drive
             doubt.patience = Duration::ZERO;
         }
     }
+    if let Verdict::Ended(Outcome::Done, text) = &verdict
+        && route.ready_replicas == 0
+        && route.route.redirect.is_none()
+        && !route.is_in_maintenance
+        && !driver.ended.contains_key(url)
+    {
+        // Like Docker, `up -d` does not wait for health checks.
+        driver.progress.forget(url);
+        return driver.excuse(url, &one_line(&format!("{text}, which has no ready replica yet")));
+    }
     let overdue = || format!("does not work within the timeout: {}", pending(route).unwrap_or_default());
     driver.update(url, Some(verdict), overdue);
 }
