@@ -175,10 +175,15 @@ impl<C: Codec> Manager<C> {
             prepared = self.prepare([preceding, commands].concat())?;
             self.check_size(&prepared)?;
         }
-        if change.is_dry_run || prepared.is_empty() {
+        if change.is_dry_run {
             return Ok(Some(reply));
         }
-        self.propose(prepared, Origin::User { id, reply }).map(|()| None)
+        let answer = match prepared.is_empty() {
+            true => Some(reply),
+            false => self.propose(prepared, Origin::User { id, reply }).map(|()| None)?,
+        };
+        self.end_backoffs(now, &change.declared);
+        Ok(answer)
     }
 
     fn change(&mut self, at: Timestamp, request: Request) -> Result<Change, RequestError> {

@@ -51,6 +51,9 @@ impl Replica {
         let is_due = given.number > self.record.carried_out.number
             && given.slot.is_none_or(|only| only == self.record.assignment.slot);
         let operation = if is_due || given.halts() { given.operation } else { Operation::Resume };
+        if is_due && matches!(operation, Operation::Resume | Operation::Start) {
+            self.end_backoffs(now);
+        }
         let is_done = match self.record.phase {
             Phase::Assigned | Phase::Preparing | Phase::Prepared => true,
             Phase::Running => self.instruct_running(operation, now, out),
@@ -67,6 +70,16 @@ impl Replica {
             self.record.carried_out = given;
             if self.record.phase < Phase::Running {
                 self.hooks.due.extend(0..self.live.len());
+            }
+        }
+    }
+
+    /// Restarts crashed containers at once, and soon again: a user may have removed the cause, or be deploying its fix.
+    fn end_backoffs(&mut self, now: Timestamp) {
+        for container in &mut self.record.containers {
+            if let ContainerStage::BackingOff { until } = &mut container.stage {
+                *until = now.min(*until);
+                container.streak = 0;
             }
         }
     }

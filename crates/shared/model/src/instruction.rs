@@ -22,7 +22,7 @@ pub struct Instruction {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Operation {
-    /// Ends a stop or a pause. Programs that have ended by themselves do not run again.
+    /// Ends a stop, a pause or a backoff. Programs that have ended by themselves do not run again.
     #[default]
     Resume,
     /// Like `Resume`, and runs programs again that have ended.
