@@ -1,17 +1,24 @@
-//! Names the deploy that may have caused a problem, with the command that takes it back.
+//! Names the last change before a problem: a deploy with the command that takes it back, or a restart.
 
 use manager::View;
-use model::{EventKind, LastRelease, Millis, RevisionNumber, Service, Timestamp};
+use model::{
+    Event, EventKind, LastRelease, Millis, Operation, ReplicaTemplate, RevisionNumber, Service, Timestamp,
+};
+use store::State;
 
 /// The time after a deploy in which crashes are attributed to it.
 const RECENT: Millis = Millis::from_secs(24 * 3_600);
 
+/// The time after a crash in which a restart is the answer to it.
+const REACTION: Millis = Millis::from_secs(3_600);
+
 /// Describes an event if it began the deploy that the service runs, and that deploy has a predecessor.
-pub(super) fn deploy(service: &Service, event: &EventKind) -> Option<String> {
+pub(super) fn deploy(state: &State, service: &Service, event: &EventKind) -> Option<String> {
     let EventKind::RolloutStarted { from: Some(from), to } = *event else { return None };
     let key = &service.key;
     let option = match service.last_release {
         _ if to != service.revision => return None,
+        _ if is_restart(state, service, from) => return Some(format!("the restart of {key}")),
         Some(LastRelease { number, from: Some(before), to: after, is_rotation: false, .. })
             if before != after && after == to =>
         {
@@ -26,8 +33,17 @@ pub(super) fn deploy(service: &Service, event: &EventKind) -> Option<String> {
     ))
 }
 
-/// Continues the reason for the crashes of a revision with its deploy, if that is recent.
-pub(super) fn after_deploy(
+/// Whether a service has replaced the replicas of a revision by equal ones.
+fn is_restart(state: &State, service: &Service, from: RevisionNumber) -> bool {
+    let present = &*service.spec.template;
+    state.revision(&service.key, from).is_some_and(|earlier| {
+        ReplicaTemplate { restart_nonce: present.restart_nonce, ..ReplicaTemplate::clone(&earlier.template) }
+            == *present
+    })
+}
+
+/// Continues the reason for the crashes of a revision with the last change before them, if that is recent.
+pub(super) fn after_change(
     view: &View,
     service: &Service,
     revision: RevisionNumber,
@@ -37,6 +53,28 @@ pub(super) fn after_deploy(
         return None;
     }
     let recent = view.state.all_events().rev().take_while(|event| now.since(event.at) < RECENT);
-    let mut own = recent.filter(|event| event.service.as_ref() == Some(&service.key));
-    Some(format!("; this follows {}", own.find_map(|event| deploy(service, &event.kind))?))
+    let own = recent.filter(|event| event.service.as_ref() == Some(&service.key));
+    let mut restarted_at: Option<Timestamp> = None;
+    for Event { at, kind, .. } in own.map(|event| &**event) {
+        match kind {
+            // A restart soon after a crash was an attempt to help. Exits during the rollout were tolerated.
+            EventKind::ContainerExited { stop: None, exit, .. } if !exit.cause.is_success() => {
+                restarted_at
+                    .take_if(|restart| restart.since(*at) < REACTION && *at > service.rollout.progressed_at);
+            }
+            EventKind::Applied { change, slot: None } if is_start(change) => restarted_at = Some(*at),
+            EventKind::RolloutStarted { .. } if restarted_at.is_none() => {
+                return Some(format!("; this follows {}", deploy(&view.state, service, kind)?));
+            }
+            EventKind::RolloutStarted { .. } => break,
+            _ => {}
+        }
+    }
+    restarted_at
+        .map(|_| format!("; this follows the restart of {}, so check the files that it reads", service.key))
+}
+
+/// Whether the text of an event is that of an instruction which starts programs in place.
+fn is_start(change: &str) -> bool {
+    [Operation::Restart, Operation::Start].iter().any(|operation| operation.to_string() == change)
 }

@@ -98,7 +98,7 @@ impl Workload<'_> {
         };
         let node = replica.node.map(|node| self.view.state.node_name(node)).unwrap_or_default();
         let deploy = match worst.kind {
-            ProblemKind::CrashLoop | ProblemKind::OutOfMemory => self.after_deploy(replica.revision),
+            ProblemKind::CrashLoop | ProblemKind::OutOfMemory => self.after_change(replica.revision),
             _ => String::new(),
         };
         let reason = format!("{}.{} on {node} {}{more}{deploy}", service.key.name, replica.slot, worst.words);
@@ -119,8 +119,8 @@ impl Workload<'_> {
         Some(problem)
     }
 
-    fn after_deploy(&self, revision: model::RevisionNumber) -> String {
-        releases::after_deploy(self.view, self.service, revision, self.now).unwrap_or_default()
+    fn after_change(&self, revision: model::RevisionNumber) -> String {
+        releases::after_change(self.view, self.service, revision, self.now).unwrap_or_default()
     }
 
     /// Returns the problem of a slot that stays empty, because its script was removed without having succeeded.
@@ -143,7 +143,7 @@ impl Workload<'_> {
         else {
             return None;
         };
-        let reason = format!("{reason}, and was replaced{}", self.after_deploy(self.service.revision));
+        let reason = format!("{reason}, and was replaced{}", self.after_change(self.service.revision));
         let problem = self.problem(ProblemKind::CrashLoop, self.severity(), reason);
         let logs = Some(ProblemLogs { replica: Some(*replica), ..ProblemLogs::default() });
         let command = format!("wharf logs {} --replica {replica}", self.service.key);

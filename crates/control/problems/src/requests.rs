@@ -238,7 +238,7 @@ fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String>
     let mut causes = events.take_while(|event| since.since(event.at) < LEAD).filter_map(|event| {
         let key = event.service.as_ref().filter(|key| key.namespace == service.key.namespace)?;
         let what = match view.state.service(key) {
-            Some(other) => possible_cause(other, &event.kind)?,
+            Some(other) => possible_cause(view, other, &event.kind)?,
             None if event.kind == EventKind::Deleted => format!("the deletion of {key}"),
             None => return None,
         };
@@ -250,10 +250,10 @@ fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String>
     Some(format!("; that began {} after {}", roughly(since.since(at)), own.map_or(last, |it| it.2)))
 }
 
-fn possible_cause(service: &Service, event: &EventKind) -> Option<String> {
+fn possible_cause(view: &View, service: &Service, event: &EventKind) -> Option<String> {
     let key = &service.key;
     Some(match event {
-        EventKind::RolloutStarted { .. } => releases::deploy(service, event)?,
+        EventKind::RolloutStarted { .. } => releases::deploy(&view.state, service, event)?,
         EventKind::ContainerExited { stop: None, exit, .. } if !exit.cause.is_success() => {
             format!("a container of {key} ended ({})", exit.cause)
         }
