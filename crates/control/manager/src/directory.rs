@@ -283,6 +283,7 @@ impl<C: Codec> Manager<C> {
                 self.directory.unstored_addresses.release(&key);
                 self.directory.gaps.close(&key);
                 self.observed.change_if(|observed| observed.note_missing_primary(&key, None));
+                self.observed.change_if(|observed| observed.note_unready(&key, None));
             }
             self.directory.put_service(key, listed);
         }
@@ -351,6 +352,8 @@ impl<C: Codec> Manager<C> {
         let needs_primary = self.needs_primary(service);
         let missed_at = (needs_primary && !has_ready).then_some(now);
         self.observed.change_if(|observed| observed.note_missing_primary(&service.key, missed_at));
+        let unready_at = (service.should_serve() && !has_ready).then_some(now);
+        self.observed.change_if(|observed| observed.note_unready(&service.key, unready_at));
         // With stop-first, the old replica is gone when the new one starts.
         let listens = self
             .state

@@ -5,6 +5,7 @@
 //! - The usual steps of a rollout, a scale-up or a restart are no problems, and neither is a missing report.
 //! - A consequence is part of its cause. The services that suffer from a lost node, a volume or a failed dependency are
 //!   listed as affected by that problem.
+//! - A lasting outage has a critical problem. `unexplained` reports those for which the other rules have none.
 //!
 //! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `symptoms`,
 //! `volumes`, `backups` and `tokens`. [`timeline`] makes events of the results.
@@ -25,6 +26,7 @@ mod runs;
 mod symptoms;
 pub mod timeline;
 mod tokens;
+mod unexplained;
 mod volumes;
 mod workloads;
 
@@ -83,10 +85,11 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(tokens::problems(&view.state, now))
         .chain(failing_receivers(view, now))
         .chain(others);
-    let mut all = all.collect();
+    let mut all = Vec::from_iter(all);
+    let (of_losses, protected) = losses::problems(view, data_planner::Now { cluster: now, wall });
+    all.extend(unexplained::outages(view, &Vec::from_iter(all.iter().chain(&of_losses)), now));
     requests::add(view, &mut all, now);
     hosts::rate_losses(view, &mut all, now);
-    let (of_losses, protected) = losses::problems(view, data_planner::Now { cluster: now, wall });
     // These explain no failed requests.
     all.extend(
         backups::problems(view, data_planner::Now { cluster: now, wall })

@@ -26,6 +26,7 @@ pub struct Observations {
     lost_readiness: OrdMap<ReplicaId, Timestamp>,
     /// The services that lack their primary, and since when this leader knows that.
     without_primary: OrdMap<ServiceKey, Timestamp>,
+    without_ready: OrdMap<ServiceKey, Timestamp>,
     pub(crate) outliers: crate::outliers::Outliers,
     nodes: OrdMap<NodeId, NodeReport>,
     image_locations: ImageLocations,
@@ -138,11 +139,17 @@ impl Observations {
 
     /// Notes that a service lacks its primary at this time, or with `None` that it does not. Returns whether that is new.
     pub fn note_missing_primary(&mut self, service: &ServiceKey, at: Option<Timestamp>) -> bool {
-        match at {
-            Some(_) if self.without_primary.contains_key(service) => false,
-            Some(at) => self.without_primary.insert(service.clone(), at).is_none(),
-            None => self.without_primary.remove(service).is_some(),
-        }
+        note_first(&mut self.without_primary, service, at)
+    }
+
+    /// Returns since when a service that should run has had no ready replica, as far as this leader knows.
+    pub fn unready_since(&self, service: &ServiceKey) -> Option<Timestamp> {
+        self.without_ready.get(service).copied()
+    }
+
+    /// Like [`Observations::note_missing_primary`], for any ready replica.
+    pub fn note_unready(&mut self, service: &ServiceKey, at: Option<Timestamp>) -> bool {
+        note_first(&mut self.without_ready, service, at)
     }
 
     pub fn last_oom_kill(&self, id: ReplicaId) -> Option<Timestamp> {
@@ -170,6 +177,7 @@ impl Observations {
         self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
         self.lost_readiness = self.lost_readiness.iter().map(|(id, at)| (*id, to(*at))).collect();
         self.without_primary = self.without_primary.iter().map(|(key, at)| (key.clone(), to(*at))).collect();
+        self.without_ready = self.without_ready.iter().map(|(key, at)| (key.clone(), to(*at))).collect();
         self.outliers =
             self.outliers.iter().map(|(key, (ids, at))| (key.clone(), (ids.clone(), to(*at)))).collect();
         self.route_errors.translate(&to);
@@ -406,5 +414,18 @@ impl Observations {
 
     pub fn image_locations(&self) -> &ImageLocations {
         &self.image_locations
+    }
+}
+
+/// Keeps the first time of a condition until it ends. Returns whether it has begun or ended.
+fn note_first(
+    times: &mut OrdMap<ServiceKey, Timestamp>,
+    service: &ServiceKey,
+    at: Option<Timestamp>,
+) -> bool {
+    match at {
+        Some(_) if times.contains_key(service) => false,
+        Some(at) => times.insert(service.clone(), at).is_none(),
+        None => times.remove(service).is_some(),
     }
 }

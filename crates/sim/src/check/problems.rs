@@ -16,10 +16,9 @@ impl World {
         let shown = self.convergence.stale.as_ref().unwrap_or(view);
         let mut found = problems::find(shown, Facts { now, wall, ..Facts::default() }).problems;
         found.retain(|problem| problem.severity != Severity::Critical || !self.cx.has(Bug::HideProblems));
-        let mut unnamed = view
-            .state
-            .services()
-            .filter(|service| !found.iter().any(|problem| problem.is_about(&service.key)));
+        let critical = || found.iter().filter(|problem| problem.severity == Severity::Critical);
+        let mut unnamed =
+            view.state.services().filter(|service| !critical().any(|it| it.is_about(&service.key)));
         if let Some(service) = unnamed.find(|service| self.is_out(view, service)) {
             let Service { key, rollout, .. } = &**service;
             let detail =
@@ -39,10 +38,10 @@ impl World {
         Some(("a healthy cluster has no problem", format!("{baseless:?}")))
     }
 
-    /// Whether a service is meant to answer at a port, but none of its replicas does.
+    /// Whether a service or a worker is meant to run, but none of its replicas works. Scripts end.
     fn is_out(&self, view: &View, service: &Service) -> bool {
         !service.spec.is_job()
-            && !service.spec.template.ports.is_empty()
+            && service.spec.template.restart.when != model::RestartWhen::Once
             && !required_slots(&view.state, service).is_empty()
             && !view.state.replicas_of(&service.key).any(|replica| self.serves(replica))
             && !self.cx.exempts(Exemption::HaltedService, service.halt().is_some())
