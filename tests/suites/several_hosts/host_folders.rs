@@ -165,3 +165,31 @@ fn links_and_renamings_lead_to_no_second_writer_and_no_stale_backup() {
         "wharf down; mkdir /srv/new; mv /srv/shop /srv/new; mkdir -p /srv/shop/data; cd /srv/new/shop";
     project.says(&format!("{moved}; wharf up -d"), 1, &["no longer in /srv/shop", "--take-over"]);
 }
+
+#[test]
+fn a_service_waits_for_the_disk_of_its_folder_whose_faults_are_problems() {
+    let hosts = Hosts::start(1);
+    let project = Project::on(hosts.host(1));
+    project.write("\n  app: {<<: *brief, volumes: ['./disk/data:/data']}");
+    project.ok(SETTING);
+    let mount = "mount -o loop /srv/disk.img disk";
+    project
+        .ok(&format!("mkdir -p disk/data; echo stale >disk/data/a; mkfs.ext4 -q /srv/disk.img 32M; {mount}"));
+    project.ok("wharf up -d; echo rows >disk/data/a");
+
+    project.ok("wharf compose stop; umount disk; timeout 2 wharf compose start || true");
+    project.wait_for("wharf status", "is not mounted at /srv/shop/disk");
+    let volume = VOLUME.replace("data", "disk--data");
+    project.ok("rm disk/data/a; mkdir disk/data/uploads");
+    project.says(&format!("wharf volume backup {volume} /srv/empty.tar"), 1, &["not mounted"]);
+    project.says("wharf exec app -- cat /data/a", 125, &["not running"]);
+    project.ok(mount);
+    project.wait_for("wharf exec app -- cat /data/a", "rows");
+
+    project.ok(&FOREIGN.replace("--bind data", "--bind disk/data"));
+    project.ok("cat /dev/zero >disk/filler || true");
+    project.wait_for("wharf status", "another engine also writes to /srv/shop/disk/data");
+    project.wait_for("wharf status", "free for the folders in /srv/shop/disk");
+    project.ok("kill -9 $(cat /srv/foreign); rm disk/filler; xfs_io -x -c shutdown disk");
+    project.wait_for("wharf status -o json", "disk-failed");
+}

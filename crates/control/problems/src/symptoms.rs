@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
-    Millis, Node, NodeId, Pressure, Problem, ProblemKind, ServiceKey, ServiceSpec, Severity, Subject,
-    Symptoms, Timestamp, listing::first_few, reserved_ports, schedule::utc, waiting::roughly,
+    FolderDisk, Millis, Node, NodeId, Pressure, Problem, ProblemKind, ServiceKey, ServiceSpec, Severity,
+    Subject, Symptoms, Timestamp, Usage, listing::first_few, reserved_ports, schedule::utc, waiting::roughly,
 };
 
 use crate::{
+    critical_if,
     hosts::{have_reported, of_node},
     routes::failed_proxy,
 };
@@ -35,6 +36,7 @@ pub(super) fn problems(view: &View, now: Timestamp, wall: Timestamp) -> Vec<Prob
         problems.extend(
             pressures.into_iter().filter_map(|(what, it)| Some(overloaded(node, what, it.as_ref()?))),
         );
+        problems.extend(symptoms.folder_disks.iter().filter_map(|disk| of_folder_disk(node, disk)));
         if !is_up(view, node.info.id, now) {
             continue;
         }
@@ -59,6 +61,28 @@ pub(super) fn problems(view: &View, now: Timestamp, wall: Timestamp) -> Vec<Prob
         .chain(was_leaderless(view, now))
         .chain(was_down(view, now, wall))
         .collect()
+}
+
+fn of_folder_disk(node: &Node, disk: &FolderDisk) -> Option<Problem> {
+    let place = &disk.mount_point;
+    let is_full = disk.free.is_some_and(|free| free < Usage::FULL_DISK)
+        || disk.free_inodes.is_some_and(|free| free < Usage::FULL_INODES);
+    let (kind, reason) = match (disk.has_failed, disk.free, disk.free_inodes) {
+        (true, ..) => (
+            ProblemKind::DiskFailed,
+            format!("it cannot write to the folders in {place}; `dmesg` on that host shows why"),
+        ),
+        (false, Some(free), _) => {
+            (ProblemKind::DiskFull, format!("{} free for the folders in {place}", free.roughly()))
+        }
+        (false, None, free) => (
+            ProblemKind::DiskFull,
+            format!("only {} more files can be created in {place}; `df -i` shows the inodes", free?),
+        ),
+    };
+    let is_critical = disk.has_failed || is_full;
+    let affected = if is_critical { disk.services.clone() } else { Vec::new() };
+    Some(Problem { affected, ..of_node(node, kind, critical_if(is_critical), reason) })
 }
 
 /// Iterates over the connected nodes.

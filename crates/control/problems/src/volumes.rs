@@ -81,7 +81,10 @@ fn missing_data(view: &View, volume: &Volume) -> Option<String> {
     }
     let copies = view.observed.inventory(current.node)?.copies.get(key)?;
     let problem = copies.iter().find(|held| held.id == current.id)?.problem.as_ref()?;
-    Some(format!("node {} cannot use its data: {problem}", node.info.name))
+    match volume.is_host_folder() {
+        true => Some(format!("on node {}, {problem}", node.info.name)),
+        false => Some(format!("node {} cannot use its data: {problem}", node.info.name)),
+    }
 }
 
 fn nearly_full(view: &View, volume: &Volume) -> Option<String> {

@@ -88,6 +88,7 @@ pub(crate) fn spawn(
 ) {
     tokio::spawn(provisional::watch(host.clone()));
     tokio::spawn(fill_folders(host.clone()));
+    tokio::spawn(host.clone().watch_folders());
     tokio::spawn(work(host, Peers { node, tls, configs }, events));
 }
 

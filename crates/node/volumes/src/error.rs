@@ -20,6 +20,12 @@ pub enum Error {
     #[error("the data of this volume is missing: {} does not exist; is its disk mounted?", path.display())]
     Missing { path: PathBuf },
     #[error(
+        "the disk of {} is not mounted at {}; mount it, or put the files back. To start without them, delete the \
+         services and `wharf volume rm` this folder",
+        path.display(), mount_point.display()
+    )]
+    DiskAbsent { path: PathBuf, mount_point: PathBuf },
+    #[error(
         "all volumes in {} are missing, such as {example}, so no new one is created there; mount the disk, or if its \
          data is lost, delete the files in {}",
         root.display(),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! COPY/host-folder    a link to the folder, which the deletion of the copy does not follow
+//! COPY/disk           a link to the mount point of the file system on which the folder was last seen
 //! COPY/content        the files of this copy, unless they are in the folder
 //! COPY/draft          incomplete files, which become `content` or are being deleted
 //! COPY/filling        exists from the saving of the folder's files until it has those of a copy
@@ -13,11 +14,13 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use file_tree::removal;
-use rustix::fs::{FileType, Mode};
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxAttributes, StatxFlags};
+use rustix::io::Errno;
 
 use crate::copying::used_bytes;
 use crate::error::{At, Error};
@@ -27,6 +30,7 @@ use crate::tree::Tree;
 use crate::{Copying, LocalVolume, Space, Writers};
 
 const LINK: &str = "host-folder";
+const DISK: &str = "disk";
 const CONTENT: &str = "content";
 const DRAFT: &str = "draft";
 const FILLING: &str = "filling";
@@ -43,13 +47,42 @@ impl FolderCopy {
 
     /// Changes the link if the folder has another path now.
     pub fn follow(&self, folder: &Path) -> Result<(), Error> {
+        if self.folder()? == folder { Ok(()) } else { self.relink(LINK, folder) }
+    }
+
+    fn relink(&self, name: &str, target: &Path) -> Result<(), Error> {
         const NEW_LINK: &str = "new-link";
-        if self.folder()? == folder {
-            return Ok(());
+        // Starts and the supervision of folders run side by side.
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock();
+        durable_file::remove_if_there(&self.0.join(NEW_LINK)).at("remove a link in", &self.0)?;
+        symlink(target, self.0.join(NEW_LINK)).at("create a link in", &self.0)?;
+        self.rename(NEW_LINK, name)
+    }
+
+    /// Remembers the file system of a folder. `folder` is its present path.
+    pub fn note_disk(&self, folder: &Path) -> Result<(), Error> {
+        let changed = mount_point_of(folder).filter(|present| Some(present) != self.disk().as_ref());
+        changed.map_or(Ok(()), |present| self.relink(DISK, &present))
+    }
+
+    /// Returns the mount point of that file system.
+    pub fn disk(&self) -> Option<PathBuf> {
+        self.0.join(DISK).read_link().ok()
+    }
+
+    /// Fails if it is not mounted. A folder that has got files since is the new place of the data, but older files were
+    /// hidden below the mount point.
+    pub fn check_disk(&self, folder: &Path) -> Result<(), Error> {
+        let Some(mount_point) = self.disk().filter(|known| !is_mount_point(known)) else { return Ok(()) };
+        let changed = |found: fs::Metadata| (found.ctime(), found.ctime_nsec());
+        let recorded_at =
+            self.0.join(DISK).symlink_metadata().map(changed).at("look at a link in", &self.0)?;
+        let is_newer = folder.metadata().map(changed).is_ok_and(|at| at > recorded_at);
+        match is_newer && has_content(folder).unwrap_or(false) {
+            true => Ok(()),
+            false => Err(Error::DiskAbsent { path: folder.to_owned(), mount_point }),
         }
-        durable_file::remove(&self.0.join(NEW_LINK)).at("remove a link in", &self.0)?;
-        symlink(folder, self.0.join(NEW_LINK)).at("create a link in", &self.0)?;
-        self.rename(NEW_LINK, LINK)
     }
 
     pub fn folder(&self) -> Result<PathBuf, Error> {
@@ -141,6 +174,37 @@ impl FolderCopy {
 
     fn remove_draft(&self) -> Result<(), Error> {
         removal::remove(Tree::open(&self.0)?.root(), DRAFT.as_bytes()).at("remove a folder in", &self.0)
+    }
+}
+
+/// Whether a path is a file, or a folder with any. Engines create empty folders for their mounts.
+pub fn has_content(path: &Path) -> io::Result<bool> {
+    /// A tree of more empty folders than this was made by a program.
+    const MAX_EMPTY_FOLDERS: usize = 100;
+    Ok(!path.metadata()?.is_dir() || has_files(path, &mut { MAX_EMPTY_FOLDERS })?)
+}
+
+fn has_files(folder: &Path, folders_left: &mut usize) -> io::Result<bool> {
+    for entry in folder.read_dir()? {
+        let entry = entry?;
+        *folders_left -= 1;
+        if *folders_left == 0 || !entry.file_type()?.is_dir() || has_files(&entry.path(), folders_left)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the mount point of the file system with a path. `None` if the path does not exist.
+pub fn mount_point_of(path: &Path) -> Option<PathBuf> {
+    path.canonicalize().ok()?.ancestors().find(|above| is_mount_point(above)).map(Path::to_owned)
+}
+
+/// A file system that answers with errors is mounted. The attribute needs Linux 5.8. Source: statx(2).
+fn is_mount_point(path: &Path) -> bool {
+    match rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty()) {
+        Ok(found) => found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+        Err(error) => !matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::NODEV),
     }
 }
 

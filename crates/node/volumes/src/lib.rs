@@ -37,7 +37,7 @@ pub use archive::{restore_archive, write_archive};
 pub use capture::{Destination, MAX_FREEZE, Passes, capture};
 pub use copying::{Copying, PassReport, Progress, THREADS, in_parallel};
 pub use error::Error;
-pub use folder_copy::FolderCopy;
+pub use folder_copy::{FolderCopy, has_content, mount_point_of};
 pub use local::{LocalVolume, SETTLING_TIME};
 pub use ownership::Ownership;
 pub use source::{Activity, Content, Piece, Source, Wanted, Watched, Writers};

@@ -136,8 +136,8 @@ pub use namespace_limits::{NamespaceLimits, Quantity};
 pub use namespace_set::{NamespacePattern, NamespacePatternError, NamespaceSet};
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source, port_runs};
 pub use node::{
-    Disk, DiskFailure, DiskRoom, DiskUse, Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Pressure,
-    Reboot, Scheduling, Symptoms, UnreachableReason, Usage,
+    Disk, DiskFailure, DiskRoom, DiskUse, FolderDisk, Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness,
+    Pressure, Reboot, Scheduling, Symptoms, UnreachableReason, Usage,
 };
 pub use object::{
     Amendment, Declaration, ImageFacts, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,

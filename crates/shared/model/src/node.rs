@@ -87,6 +87,7 @@ pub struct Symptoms {
     pub failed_disk: Option<Disk>,
     /// Without this, `failed_disk` says nothing. The first write to a dying disk can take long.
     pub are_disks_probed: bool,
+    pub folder_disks: Vec<FolderDisk>,
     pub cpu_pressure: Option<Pressure>,
     pub memory_pressure: Option<Pressure>,
     /// The disk space of copies of volumes.
@@ -102,6 +103,17 @@ pub struct Symptoms {
     pub facts: Option<HostFacts>,
     /// A boot or repairs since the last heartbeat, as texts for [`crate::EventKind::NodeChanged`].
     pub changes: Vec<String>,
+}
+
+/// A further disk to whose host folders replicas write, while it has failed or is nearly full.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FolderDisk {
+    pub mount_point: String,
+    pub services: Vec<ServiceKey>,
+    pub has_failed: bool,
+    /// These two are set only if little is left.
+    pub free: Option<Bytes>,
+    pub free_inodes: Option<u64>,
 }
 
 /// The failed disks of a node.

@@ -15,7 +15,7 @@ use std::{
 };
 
 use agent_core::ContainerId;
-use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Symptoms, Usage, VolumeKey};
+use model::{Bytes, FolderDisk, MilliCpu, Name, NodeHealth, Resources, Symptoms, Usage, VolumeKey};
 use runtime::Runtime;
 use rustix::fs::StatVfsMountFlags;
 
@@ -67,6 +67,24 @@ pub(super) fn free_disk(path: &Path) -> Option<Bytes> {
     // File systems turn read-only after errors of their disk.
     let blocks = if found.f_flag.contains(StatVfsMountFlags::RDONLY) { 0 } else { found.f_bavail };
     Some(Bytes(blocks * found.f_frsize / DISK_STEP * DISK_STEP))
+}
+
+/// Tests the disk of a host folder like those of wharf. `None` if it works and has room.
+pub(super) fn folder_disk(folder: &Path) -> Option<FolderDisk> {
+    if disk_failure::failure_of(folder).is_some() {
+        return Some(FolderDisk { has_failed: true, ..FolderDisk::default() });
+    }
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    // A small disk always has little room.
+    let is_low =
+        |free: &Bytes| lacks_space(&disk) || *free < Usage::LOW_DISK && disk.f_bavail < disk.f_blocks / 10;
+    let (free, free_inodes) =
+        (free_disk(folder).filter(is_low), lacks_inodes(&disk).then_some(disk.f_favail));
+    (free.is_some() || free_inodes.is_some()).then(|| FolderDisk {
+        free,
+        free_inodes,
+        ..FolderDisk::default()
+    })
 }
 
 impl Sandbox {

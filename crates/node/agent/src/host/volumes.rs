@@ -4,6 +4,7 @@
 
 pub(super) mod copy_locks;
 mod folder_restores;
+mod folder_watch;
 pub(crate) mod freezes;
 pub(crate) mod host_folders;
 mod nfs;

@@ -25,6 +25,8 @@ struct Known {
     is_unsaved: bool,
     /// The copies that could not be deleted at the last attempt, with the reasons.
     removal_problems: BTreeMap<CopyId, String>,
+    /// The copies whose host folders are absent or have a second writer.
+    folder_problems: BTreeMap<CopyId, String>,
     /// The last list of the directories.
     listed: Option<Vec<volumes::Listed>>,
 }
@@ -66,6 +68,11 @@ impl Inventory {
         self.known.lock().removal_problems = problems;
     }
 
+    /// Returns whether they have changed.
+    pub(crate) fn set_folder_problems(&self, problems: BTreeMap<CopyId, String>) -> bool {
+        std::mem::replace(&mut self.known.lock().folder_problems, problems.clone()) != problems
+    }
+
     /// Returns the inventory for a listing of the directories. If the listing failed, the last one counts, because an
     /// empty one would let the leader create volumes again.
     pub(crate) fn list(
@@ -86,7 +93,8 @@ impl Inventory {
             let Some((volume, id)) = VolumeKey::of_directory(listed.name.as_str()) else { continue };
             let missing =
                 listed.is_missing.then(|| "its directory is missing; is its disk mounted?".to_owned());
-            let problem = known.removal_problems.get(&id).cloned().or(missing);
+            let problem =
+                known.removal_problems.get(&id).or(known.folder_problems.get(&id)).cloned().or(missing);
             copies.entry(volume).or_default().push(HeldCopy { id, is_partial: listed.is_partial, problem });
         }
         Ok(VolumeInventory { copies, history: known.history.clone() })

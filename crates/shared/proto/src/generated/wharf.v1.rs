@@ -3100,6 +3100,23 @@ pub struct Symptoms {
     /// Without this, `failed_disk` says nothing.
     #[prost(bool, tag = "53")]
     pub are_disks_probed: bool,
+    #[prost(message, repeated, tag = "54")]
+    pub folder_disks: ::prost::alloc::vec::Vec<FolderDisk>,
+}
+/// A further disk to whose host folders replicas write, while it has failed or is nearly full.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FolderDisk {
+    #[prost(string, tag = "1")]
+    pub mount_point: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<ServiceKey>,
+    #[prost(bool, tag = "3")]
+    pub has_failed: bool,
+    /// These two are set only if little is left.
+    #[prost(uint64, optional, tag = "4")]
+    pub free_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub free_inodes: ::core::option::Option<u64>,
 }
 /// The contents of a disk, in bytes or in files.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

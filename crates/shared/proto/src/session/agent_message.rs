@@ -181,6 +181,7 @@ table::conversions! {
         disk_use: optional,
         failed_disk: optional(value(v1::Disk)),
         are_disks_probed: same,
+        folder_disks: list,
         changes: same,
         cpu_pressure: optional,
         memory_pressure: optional,
@@ -192,6 +193,14 @@ table::conversions! {
         leaderless_for as leaderless_for_ms: optional_newtype(Millis),
         booted_ago as booted_ago_ms: optional_newtype(Millis),
         off_for as off_for_ms: optional_newtype(Millis),
+    }
+
+    model::FolderDisk as v1::FolderDisk {
+        mount_point: same,
+        services: list,
+        has_failed: same,
+        free as free_bytes: optional_newtype(Bytes),
+        free_inodes: same,
     }
 
     DiskUse as v1::DiskUse {

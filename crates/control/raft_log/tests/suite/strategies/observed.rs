@@ -292,6 +292,13 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         is_volume_disk_filling: cpu < memory,
                         free_inodes: Some(memory),
                         are_disks_probed: cpu > memory,
+                        folder_disks: vec![model::FolderDisk {
+                            mount_point: cpu.to_string(),
+                            services: Vec::new(),
+                            has_failed: cpu < memory,
+                            free: Some(Bytes(memory)),
+                            free_inodes: Some(cpu),
+                        }],
                         failed_disk: [None, Some(model::Disk::Own), Some(model::Disk::Volumes)]
                             [cpu as usize % 3],
                         disk_use: Some(model::DiskUse {

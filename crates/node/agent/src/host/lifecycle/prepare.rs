@@ -67,6 +67,7 @@ impl Host {
         address: Option<Ipv4Addr>,
     ) -> Result<Arc<Sandbox>, Failure> {
         let (replica, assignment) = (assignment.replica, &*host_network::with_host_name(assignment));
+        self.await_folder_disks(assignment)?;
         self.guard_host_paths(assignment)?;
         let mut images = HashMap::new();
         for container in assignment.template.containers() {

@@ -138,6 +138,7 @@ impl Host {
         }
         self.fill_volume_folders(assignment, sandbox)?;
         self.give_volumes(assignment, sandbox)?;
+        self.await_folder_disks(assignment)?;
         // Repeated before each start, because a symbolic link may have changed.
         granted_folders::check(&assignment.template, assignment.restriction.as_deref())
             .map_err(|error| classify(&error))?;

@@ -56,6 +56,14 @@ impl Host {
         }
         Ok(())
     }
+
+    /// Whether a path was mounted for writing. That stays so if its file system turns read-only after errors.
+    pub(in crate::host) fn is_mounted_writable(&self, path: &Path) -> bool {
+        let table = MountTable::parse(&fs::read_to_string(MOUNTS).unwrap_or_default());
+        table
+            .holder(&path.canonicalize().unwrap_or_else(|_| path.to_owned()))
+            .is_some_and(|it| it.is_writable)
+    }
 }
 
 /// Whether `path` leads into the directory of the logs, and all mounts of it in a container are read-only.
@@ -139,17 +147,15 @@ impl MountTable {
         self.subtrees(one).iter().any(|subtree| others.iter().any(|other| subtree.overlaps(other)))
     }
 
+    /// Returns the mount through which a path is reached.
+    fn holder(&self, path: &Path) -> Option<&Mounted> {
+        // Among equally long mount points, this returns the last mount.
+        self.0.iter().filter(|mounted| path.starts_with(&mounted.at)).max_by_key(|it| it.at.as_os_str().len())
+    }
+
     /// Returns the subtree at `path`, and those mounted below it.
     fn subtrees(&self, path: &Path) -> Vec<Subtree<'_>> {
-        let holder = self.0.iter().rev().filter(|mounted| path.starts_with(&mounted.at));
-        // Among equally long mount points, this keeps the first one, which is the last mount.
-        let holder =
-            holder.reduce(
-                |best, next| {
-                    if next.at.as_os_str().len() > best.at.as_os_str().len() { next } else { best }
-                },
-            );
-        let own = holder.and_then(|mounted| {
+        let own = self.holder(path).and_then(|mounted| {
             let path = mounted.root.join(path.strip_prefix(&mounted.at).ok()?);
             Some(Subtree { device: &mounted.device, path })
         });

@@ -25,7 +25,7 @@ impl Host {
         loop {
             let probed = self.blocking(|host| {
                 let folders = [&host.config.data_dir, &host.config.volumes_dir()];
-                folders.map(|folder| write_to(folder).err().filter(is_failure))
+                folders.map(|folder| failure_of(folder))
             });
             if let Ok(errors) = probed.await {
                 let (failed, error) = match errors {
@@ -43,6 +43,10 @@ impl Host {
             tokio::time::sleep(PAUSE).await;
         }
     }
+}
+
+pub(super) fn failure_of(folder: &Path) -> Option<io::Error> {
+    write_to(folder).err().filter(is_failure)
 }
 
 /// The file has no name, so nothing is left of it.

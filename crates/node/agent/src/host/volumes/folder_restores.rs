@@ -93,7 +93,12 @@ impl Host {
         let begun = Instant::now();
         loop {
             match self.fill_host_folder(key, id) {
-                Ok(()) => return FolderCopy(self.volumes.path(&copy_name(key, id)?)).open(),
+                Ok(()) => {
+                    // An empty mount point must not become the newest backup.
+                    let copy = FolderCopy(self.volumes.path(&copy_name(key, id)?));
+                    copy.check_disk(&copy.folder()?)?;
+                    return copy.open();
+                }
                 // Another thread copies the files, and the attempt has waited for its lock.
                 Err(Error::Busy { .. }) => {}
                 Err(Error::InUse { .. } | Error::Unfilled { .. }) if begun.elapsed() < PATIENCE => {

@@ -14,9 +14,6 @@ use volumes::FolderCopy;
 use super::volume_owners::first_owner;
 use crate::host::{Host, error::Failure, paths::granted_folders::Confined};
 
-/// A tree of more empty folders than this was made by a program, and not by mounts.
-const MAX_EMPTY_FOLDERS: usize = 100;
-
 impl Host {
     /// Creates or updates the copies for the pinned paths of a replica, which the guard has checked.
     pub(in crate::host) fn create_folder_copies(&self, assignment: &Assignment) -> Result<(), Failure> {
@@ -34,14 +31,26 @@ impl Host {
             let trusted = Confined::of(assignment.restriction.as_deref(), path).map_or(path, |it| it.top);
             let resolved = trusted.canonicalize().unwrap_or_else(|_| trusted.to_owned());
             let resolved: PathBuf = resolved.iter().chain(path.iter().skip(trusted.iter().count())).collect();
-            self.volumes.create_with(&self.copy_of(assignment, folder.volume)?, |new| {
+            let created = self.volumes.create_with(&self.copy_of(assignment, folder.volume)?, |new| {
                 FolderCopy(new.to_owned()).link_to(&resolved)?;
                 Ok(first_owner(None, (0, 0)))
             })?;
+            FolderCopy(created).note_disk(path)?;
             // A user may have moved the folder to another disk, and left a link.
             if folder.exclusive {
                 let copies = self.folder_copies(&assignment.volume_key(folder.volume))?;
                 copies.iter().try_for_each(|(_, copy)| copy.follow(&resolved))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails while the disk of a pinned path is not mounted, so that nothing creates an empty folder in its place.
+    pub(in crate::host) fn await_folder_disks(&self, assignment: &Assignment) -> Result<(), Failure> {
+        for folder in assignment.template.host_folders() {
+            let name = self.copy_of(assignment, folder.volume)?;
+            if self.volumes.exists(&name)? {
+                FolderCopy(self.volumes.path(&name)).check_disk(folder.path.as_ref())?;
             }
         }
         Ok(())
@@ -63,17 +72,6 @@ pub(crate) fn content_at(path: &Path) -> io::Result<Option<String>> {
         }
         found => found?,
     };
-    let has_content = !found.is_dir() || has_files(path, &mut { MAX_EMPTY_FOLDERS })?;
-    Ok(has_content.then(|| format!("{} {}.{}", found.ino(), found.ctime(), found.ctime_nsec())))
-}
-
-fn has_files(folder: &Path, folders_left: &mut usize) -> io::Result<bool> {
-    for entry in folder.read_dir()? {
-        let entry = entry?;
-        *folders_left -= 1;
-        if *folders_left == 0 || !entry.file_type()?.is_dir() || has_files(&entry.path(), folders_left)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    Ok(volumes::has_content(path)?
+        .then(|| format!("{} {}.{}", found.ino(), found.ctime(), found.ctime_nsec())))
 }
