@@ -25,6 +25,7 @@ mod exit;
 #[cfg(test)]
 mod golden_tests;
 mod host_name;
+mod local_docker;
 mod login;
 mod lookup;
 mod manifests;

@@ -7,9 +7,9 @@ use deploy_planner::home::with_setting;
 use model::{FeatureLevel, Node, Slot, VolumeKey};
 use serde_yaml::Value;
 
-use super::local_images::ask_docker;
 use crate::{
     exit::{Failure, OrFail as _},
+    local_docker,
     manifests::Input,
     output::say,
     this_node::this_node,
@@ -88,11 +88,11 @@ pub(super) async fn offer_imports(
             named => named.map(|node| (*node).clone()),
         };
         let question = format!(
-            "{shown} has data that a deploy does not send. Nothing may write to it now: `docker compose stop`.\n\
+            "{shown} has data that a deploy does not send. Nothing may write to it now: `docker compose down`.\n\
              Import it into the new volume {key}?"
         );
         if (node.is_some() || labels.is_empty()) && agrees(&question)? {
-            if runs_in_docker(&project.name).await {
+            if local_docker::runs_project(&project.name).await {
                 return Err(Failure::new(format!(
                     "cannot import {shown} while Docker runs the project {}",
                     project.name
@@ -109,10 +109,4 @@ pub(super) async fn offer_imports(
         }
     }
     Ok(())
-}
-
-/// Returns `false` without a working engine.
-async fn runs_in_docker(project: &str) -> bool {
-    let label = format!("label=com.docker.compose.project={project}");
-    ask_docker(&["ps", "--quiet", "--filter", label.as_str()]).await.is_some_and(|listed| !listed.is_empty())
 }

@@ -2,7 +2,7 @@
 //!
 //! The cluster does not see that. The images of a laptop must not replace those that CI has pushed, so it is only reported.
 
-use std::{collections::BTreeSet, process::Stdio, time::Duration};
+use std::collections::BTreeSet;
 
 use client::{
     Client,
@@ -11,12 +11,8 @@ use client::{
 };
 use model::{ImageRef, Name, PulledImage, Timestamp};
 use serde::Deserialize;
-use tokio::{process::Command, time::timeout};
 
-use crate::{exit::Failure, output::warn_of};
-
-/// An engine that hangs must not hold up a deploy.
-const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::{exit::Failure, local_docker::ask_docker, output::warn_of};
 
 /// An item of `docker image inspect`.
 #[derive(Debug, Deserialize)]
@@ -53,13 +49,6 @@ async fn inspect(names: &BTreeSet<String>) -> Option<Vec<LocalImage>> {
     names.first()?;
     let args = ["image", "inspect", "--"].into_iter().chain(names.iter().map(String::as_str));
     serde_json::from_slice(&ask_docker(&Vec::from_iter(args)).await?).ok()
-}
-
-/// Returns the output of a command of Docker, or `None` if that is missing or does not answer in time.
-pub(super) async fn ask_docker(args: &[&str]) -> Option<Vec<u8>> {
-    let mut command = Command::new("docker");
-    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
-    Some(timeout(ENGINE_TIMEOUT, command.output()).await.ok()?.ok()?.stdout)
 }
 
 impl LocalImage {

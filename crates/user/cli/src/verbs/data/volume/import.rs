@@ -27,7 +27,7 @@ use crate::{
 
 const NEEDS_ROOT: &str = "containers write files as other users; repeat the command as root";
 const STOP_WRITERS: &str =
-    "stop the programs that write to the folder, for example with `docker compose stop`";
+    "stop the programs that write to the folder, for example with `docker compose down`";
 const OTHER_FILE_SYSTEM: &str =
     "another file system or subvolume is there: move it out of the volume, then try again";
 

@@ -11,7 +11,7 @@ use compose::{DataFolder, Translation};
 use model::{Mount, Name, Node, Volume};
 
 use super::{Mode, deployed::Deployed};
-use crate::manifests::Input;
+use crate::{local_docker, manifests::Input};
 
 /// The folder with the volumes of Docker. Only root can read it.
 const DOCKER_VOLUMES: &str = "/var/lib/docker/volumes";
@@ -49,6 +49,28 @@ pub(super) fn warnings(project: &Translation, deployed: &Deployed, mode: Mode) -
         ));
     }
     warnings
+}
+
+/// Returns a warning for each stopped container of Docker that would return to a folder which a deploy takes over.
+pub(super) async fn returning_writers(project: &Translation, deployed: &Deployed) -> Vec<String> {
+    let is_new =
+        |volume: &Name| deployed.volumes_in(&project.namespace).all(|it| it.volume.key.name != *volume);
+    let all = project.services().flat_map(|service| service.spec.template.host_folders());
+    let folders =
+        Vec::from_iter(all.filter(|it| !it.read_only && is_new(it.volume)).map(|it| Path::new(it.path)));
+    if folders.is_empty() {
+        return Vec::new();
+    }
+    let warning = |container: local_docker::Container| {
+        let (folder, name) = (folders.iter().find(|folder| container.writes_to(folder))?, container.name());
+        Some(format!(
+            "Docker starts its stopped container {name} again after a reboot, which then also writes to {} and \
+             damages the data; remove it with `docker compose down` or `docker rm {}`",
+            shown(folder),
+            shell_word(name)
+        ))
+    };
+    local_docker::returning_containers().await.into_iter().flatten().filter_map(warning).collect()
 }
 
 /// Returns a note for each local file or folder whose changes by containers stay in its volume.

@@ -234,6 +234,7 @@ async fn adapt(
         warnings.extend(origin.check(project, input, &deployed)?);
         note_files(project);
         warnings.extend(local_data::warnings(project, &deployed, mode));
+        warnings.extend(local_data::returning_writers(project, &deployed).await);
         let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
         ownership.inactive.extend(project.inactive.iter().cloned().map(key));
         ownership
