@@ -193,3 +193,23 @@ fn a_service_waits_for_the_disk_of_its_folder_whose_faults_are_problems() {
     project.ok("kill -9 $(cat /srv/foreign); rm disk/filler; xfs_io -x -c shutdown disk");
     project.wait_for("wharf status -o json", "disk-failed");
 }
+
+#[test]
+fn a_first_deploy_warns_of_a_stopped_container_and_a_restart_of_a_renewed_secret() {
+    let hosts = Hosts::start(1);
+    let project = project(&hosts, 1);
+    project.write(
+        "\n  app: {<<: *brief, volumes: ['./data:/data'], secrets: [key]}\nsecrets: {key: {file: app.conf}}",
+    );
+    project.ok(SETTING);
+    let stopped = r#"[{"Name": "/db-1", "HostConfig": {"RestartPolicy": {"Name": "always"}},
+        "Mounts": [{"Source": "/srv/shop/data", "RW": true}]}]"#;
+    project.ok(&format!("echo '{stopped}' >/srv/stopped.json"));
+    let docker = mock("docker", "\"$(cat /srv/stopped.json)\"");
+    project.says(&format!("{docker}; wharf up -d"), 0, &["stopped container db-1", "docker compose down"]);
+    project.says("echo two >app.conf; wharf compose restart", 0, &["earlier files at /run/secrets/key"]);
+    assert_eq!(
+        project.ok("wharf -q compose restart --deploy; wharf exec app -- cat /run/secrets/key"),
+        "two\n"
+    );
+}

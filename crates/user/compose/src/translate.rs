@@ -151,6 +151,7 @@ pub fn translate(
         data_folders,
         named_volumes,
         sources: storage.sources(&context),
+        defined_files: mounts::defined_files(&context),
         file_images: storage.images(&context),
         relatives: storage.relatives(&context),
         inactive: inactive.entries().filter_map(|service| service_name(service.key)).collect(),

@@ -46,6 +46,8 @@ pub struct Translation {
     pub named_volumes: Vec<NamedVolume>,
     /// The mounts of local files, by their services and targets.
     pub sources: BTreeMap<(Name, String), LocalSource>,
+    /// The same for the files of `configs` and `secrets`.
+    pub defined_files: BTreeMap<(Name, String), PathBuf>,
     /// The targets and owners of the top-level configs and secrets that have the owner of their local file.
     pub private_files: BTreeSet<(String, Option<String>)>,
     /// The files to push as images before the objects are applied, by their references.

@@ -80,7 +80,7 @@ impl Changes {
         };
         for Service { key, spec, .. } in &services {
             let mut input = whole.clone();
-            if sources(&whole, key).next().is_none()
+            if files_of(&whole, key).next().is_none()
                 || input.select(&[key.name.clone().into()], Dependencies::Omitted).is_err()
             {
                 continue;
@@ -90,7 +90,7 @@ impl Changes {
                 continue;
             };
             let mounts =
-                sources(&input, key).filter(|(mount, _)| changed.iter().any(|target| target == mount));
+                files_of(&input, key).filter(|(mount, _)| changed.iter().any(|target| target == mount));
             changes
                 .mounts
                 .extend(mounts.map(|(mount, source)| (key.clone(), mount.to_owned(), source.to_owned())));
@@ -203,6 +203,13 @@ fn sources<'a>(input: &'a Input, key: &'a ServiceKey) -> impl Iterator<Item = (&
     let all = input.projects.iter().flat_map(|project| &project.sources);
     all.filter(|((service, _), _)| *service == key.name)
         .map(|((_, target), source)| (target.as_str(), source.path.as_path()))
+}
+
+/// Like [`sources`], with the files of `configs` and `secrets`.
+fn files_of<'a>(input: &'a Input, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
+    let all = input.projects.iter().flat_map(|project| &project.defined_files);
+    let own = all.filter(|((service, _), _)| *service == key.name);
+    sources(input, key).chain(own.map(|((_, target), path)| (target.as_str(), path.as_path())))
 }
 
 /// Iterates over the paths in a command that are in a mount, each with the local path that it stands for.

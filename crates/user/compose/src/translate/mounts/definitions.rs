@@ -1,6 +1,9 @@
 //! The top-level `configs` and `secrets`, and their mounts.
 
-use std::path::Path;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use model::{Name, ValueSetKind};
 
@@ -19,6 +22,29 @@ pub(in crate::translate) fn defined_name(
     let external_name = definition.flag("external").and_then(|_| definition.text_at("name"));
     let name = external_name.unwrap_or(definition.key);
     sets.name(kind, &format!("definition of {name}"), name)
+}
+
+/// Returns the files of the mounted configs and secrets, by their workloads and targets.
+pub(in crate::translate) fn defined_files(context: &Context<'_>) -> BTreeMap<(Name, String), PathBuf> {
+    let mut files = BTreeMap::new();
+    for workload in &context.workloads.all {
+        for (service, key) in
+            workload.members().flat_map(|service| [(service, "configs"), (service, "secrets")])
+        {
+            files.extend(service.list(key).filter_map(|field| {
+                let definition = context.root.get(key)?.entry(field.text_at("source")?)?;
+                Some((
+                    (workload.name.clone(), target_of(field, definition)),
+                    definition.text_at("file")?.into(),
+                ))
+            }));
+        }
+    }
+    files
+}
+
+fn target_of(field: Field<'_>, definition: Field<'_>) -> String {
+    container::absolute(field.text_at("target").unwrap_or(definition.key))
 }
 
 /// Declares a top-level config or secret, and returns its mount.
@@ -44,7 +70,7 @@ pub(super) fn defined(
         content.as_ref().unwrap_or(&Content::default()),
         stated.unwrap_or(if is_private { 0o400 } else { 0o444 }) & 0o555,
     );
-    let target = container::absolute(field.text_at("target").unwrap_or(definition.key));
+    let target = target_of(field, definition);
     values.usual.owner = match (field.text_at("uid"), field.text_at("gid")) {
         (None, None) => {
             let top = content.as_ref().filter(|_| is_private).and_then(|it| it.metadata.values().next());

@@ -216,6 +216,7 @@ mod tests {
             names: compose::ContainerNames::new(None, &name("shop")),
             directory: "/shop".into(),
             sources: Default::default(),
+            defined_files: Default::default(),
             file_images: Default::default(),
             relatives: Default::default(),
             inactive: Vec::new(),
