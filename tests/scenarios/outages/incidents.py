@@ -1,12 +1,21 @@
 """The incidents of `no-harm`; start at ROUNDS."""
 
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from signal import SIGCONT, SIGSTOP
 from typing import NamedTuple
 
 from scenarios.harness.cluster import HOSTS, Cluster, expect, wait_for
-from scenarios.outages.twins import TIMEOUT_S, Entrance, Load
+from scenarios.outages.twins import (
+    HEALTHCHECK,
+    NEXT_IMAGE,
+    TIMEOUT_S,
+    Entrance,
+    Load,
+    Twin,
+)
 
 # The host of the databases, whose agent stalls.
 VICTIM = 3
@@ -18,13 +27,22 @@ class Incident(NamedTuple):
     services: dict[str, dict]
     load: Load = Load()
     entrance: Entrance = Entrance.ROUTE
-    # Pairs of a replica and a script, for the beginning and the end.
+    # Pairs of a service and a script for its first replica, for the beginning and the end.
     inject: tuple[tuple[str, str], ...] = ()
     repair: tuple[tuple[str, str], ...] = ()
+    # The work of a user before the deploy, and while the clients call.
+    prepare: Callable[[Twin], object] = lambda twin: None
+    act: Callable[[Twin], object] = lambda twin: None
+    # The reason why wharf's clients are worse off by design.
+    known_harm: str = ""
     # Whether the application itself fails requests. Otherwise, it can answer all of them in time.
     breaks_requests: bool = False
     # A limit for the mean wait of both copies.
     max_wait_s: float = TIMEOUT_S
+
+    @property
+    def jobs(self) -> int:
+        return self.inject.count(JOB) + (self.act is Twin.export)
 
 
 class Round(NamedTuple):
@@ -84,6 +102,46 @@ def stalled_servers(cluster: Cluster) -> AbstractContextManager:
     return stalled(cluster, "server", *HOSTS)
 
 
+def break_check(**keys) -> Callable[[Twin], None]:
+    """Returns an update whose check needs a program that the image lacks."""
+
+    def update(twin: Twin) -> None:
+        twin.services["web"] |= keys | {"healthcheck": HEALTHCHECK | {"test": "curl -f localhost:8000/health || exit 1"}}
+        twin.up(check=False)
+
+    return update
+
+
+def down_and_up(twin: Twin) -> None:
+    twin.compose("down")
+    twin.up()
+
+
+def add_disk(twin: Twin) -> None:
+    twin.on_host("mkdir -p /srv/disk/db /srv/late; touch /srv/disk/db/rows; mount --bind /srv/disk /srv/late")
+
+
+def mount_late(twin: Twin) -> None:
+    """Acts like a boot at which the engine is faster than the disk."""
+    twin.compose("stop")
+    twin.on_host("umount /srv/late")
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(twin.compose, "start")
+        time.sleep(LATE_DISK_S)
+        twin.on_host("mount --bind /srv/disk /srv/late")
+
+
+LATE_DISK_S = 20
+WITH_DATA = server(1, ELSEWHERE) | {"volumes": ["data:/data"]}
+ON_DISK = server(1, ELSEWHERE, DATA="/data/rows") | {"volumes": ["/srv/late/db:/data"]}
+EXPORT = Incident({"web": server(1, WORKERS=1)}, Load(0.2), act=Twin.export, breaks_requests=True)
+RARE_CHECK = {"healthcheck": {"test": HEALTHCHECK["test"], "interval": "40s"}}
+CACHED = server(1, CACHE="cache") | {"depends_on": ["cache"]}
+LOST_CACHE = Incident(
+    {"web": CACHED, "cache": server(1)},
+    inject=(("cache", ": >/tmp/fail"),),
+    repair=(("cache", "rm /tmp/fail"),),
+)
 DB = server(1, ON_VICTIM) | {"volumes": ["data:/data"]}
 SHOP = {"web": server(2, ELSEWHERE, DB="db"), "db": DB}
 WORKER = server(1, ELSEWHERE, DB="db") | {"command": "pool work"}
@@ -120,7 +178,24 @@ ROUNDS = [
                 repair=(REPAIR_DB,),
             ),
             "failing-db": Incident(SHOP, inject=(("db", ": >/tmp/fail"),), repair=(REPAIR_DB,), breaks_requests=True),
-            "hung-replica": Incident({"web": server(2)}, inject=(("web.1", ": >/tmp/hang"),), breaks_requests=True),
+            "hung-replica": Incident({"web": server(2)}, inject=(("web", ": >/tmp/hang"),), breaks_requests=True),
+        },
+    ),
+    Round(
+        nullcontext,
+        75,
+        {
+            "long-request": EXPORT._replace(entrance=Entrance.PORT),
+            "long-request-at-route": EXPORT._replace(known_harm="a route waits for a minute, unless it has `timeouts.response`"),
+            "missing-check": Incident({"web": server(1)}, act=break_check(), breaks_requests=True),
+            "missing-check-on-data": Incident({"web": WITH_DATA}, act=break_check(), breaks_requests=True),
+            "missing-check-in-upgrade": Incident({"web": WITH_DATA}, act=break_check(image=NEXT_IMAGE), breaks_requests=True),
+            "down-and-up": Incident({"web": WITH_DATA | RARE_CHECK}, act=down_and_up, breaks_requests=True),
+            "late-disk": Incident({"web": ON_DISK}, prepare=add_disk, act=mount_late, breaks_requests=True),
+            "check-of-cache": LOST_CACHE._replace(known_harm="a failing check takes a replica out of service"),
+            "check-of-cache-fails-open": LOST_CACHE._replace(
+                services=LOST_CACHE.services | {"web": CACHED | {"x-wharf": {"failOpen": True}}}
+            ),
         },
     ),
     Round(stalled_agent, 45, {"agent-of-db": LONG_JOB, "agent-of-needed-replica": FULL_HOSTS}),

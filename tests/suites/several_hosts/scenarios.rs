@@ -11,10 +11,14 @@ fn passes(scenario: &str, arguments: &[&str]) {
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
 }
 
-#[test]
-#[ignore = "it takes ten minutes: tests/run long"]
-fn checks_and_repairs_do_no_harm_in_overload_and_with_stalled_daemons() {
-    passes("no-harm", &[]);
+mod needs_oracle {
+    use super::*;
+
+    #[test]
+    #[ignore = "it takes a quarter of an hour, and needs Docker: tests/run long"]
+    fn checks_and_repairs_leave_clients_no_worse_off_than_under_docker() {
+        passes("no-harm", &[]);
+    }
 }
 
 #[test]
