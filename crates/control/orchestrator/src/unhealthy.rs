@@ -122,9 +122,12 @@ impl<'a> Hung<'a> {
             true => started + deadline,
             false => started + checks.max(GRACE) + first_start(seen),
         };
+        // Routes could not fall back to a successor, which has never been ready.
+        let is_needed = draft.service.spec.fail_open && !draft.replicas().any(SlotReplica::is_ready);
+        let is_replaceable = may_replace(draft.service, template) && !is_needed;
         let (remedy, due) = match unhealthy_since {
             Some(since) => (Remedy::Restart, after_backoff(since)),
-            None if was_restarted && may_replace(draft.service, template) && replica.was_ever_ready() => {
+            None if was_restarted && is_replaceable && replica.was_ever_ready() => {
                 (Remedy::Replace, restart_failed)
             }
             None if was_restarted => (Remedy::Restart, restart_failed.max(backoff.unwrap_or_default())),

@@ -205,7 +205,7 @@ impl Workload<'_> {
         let mut words =
             down.map(|it| format!("; it depends on {}, which is down", it.key)).unwrap_or_default();
         if !spec.routes.is_empty() && seen.fallback().is_some() && !spec.is_last_resort(seen) {
-            words += "; with `failOpen: true`, routes would keep using it while no replica is ready";
+            words += "; with `failOpen: true` (Compose: in `x-wharf`), routes would keep using it while none is ready";
         }
         words
     }

@@ -135,8 +135,13 @@ impl Replica {
         self.record.containers[index].stage = ContainerStage::Running { pid, since, started_up, ready };
         let startup = (has_startup && !started_up).then(|| self.first_prober(index, ProbeKind::Startup, now));
         // A ready container stays ready until its probe fails often enough.
-        let resumed =
-            || if ready { Prober::steady(now) } else { self.first_prober(index, ProbeKind::Readiness, now) };
+        let resumed = || {
+            if ready {
+                Prober::steady(now)
+            } else {
+                self.first_prober(index, ProbeKind::Readiness, now).continued(since)
+            }
+        };
         let readiness = (has_readiness && started_up).then(resumed);
         let liveness = (has_liveness && started_up).then(|| Prober::steady(now));
         let primary = (has_primary && started_up).then(|| Prober::steady(now));

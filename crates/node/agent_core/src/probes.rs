@@ -221,6 +221,11 @@ impl Prober {
         }
     }
 
+    /// Counts the time since a start that an earlier agent has watched, so that routes soon use the program again.
+    pub(super) fn continued(self, started: Timestamp) -> Prober {
+        Prober { missing: Some(started..=started), ..self }
+    }
+
     /// Follows a result while the program listens. Before that, it may still install the command.
     pub(super) fn note_missing_command(&mut self, now: Timestamp) {
         let is_missing = self.last_error.as_ref().is_some_and(|failure| failure.is_missing);

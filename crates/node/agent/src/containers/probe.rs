@@ -59,7 +59,7 @@ async fn run_once(
             ProbeTarget::Http { address, path, host } => {
                 Ok(get(&candidates(*address), path, host.as_ref()).await?)
             }
-            ProbeTarget::Exec { command } => exec::check(host, id, command, &mut output).await,
+            ProbeTarget::Exec { command } => exec::check(host, id, &unmasked(command), &mut output).await,
         }
     };
     let (begun, limit) = (Instant::now(), Duration::from_millis(timeout.0));
@@ -107,7 +107,21 @@ async fn processor_time(host: &Host, id: &ContainerId) -> Option<ProcessorTime> 
     Some(ProcessorTime { used: Duration::from_nanos(usage.cpu_ns?), at: Instant::now() })
 }
 
-/// Whether a command could not be executed. `curl || exit 1` hides the exit code for that, but not the shell's message.
+/// Lets a script with Docker's recommended end keep the exit code for a missing command. All other results stay.
+fn unmasked(command: &[String]) -> Vec<String> {
+    let mut command = command.to_vec();
+    if let [shell, option, script] = &mut command[..]
+        && matches!(shell.rsplit('/').next(), Some("sh" | "bash"))
+        && option == "-c"
+        && let Some((test, end)) = script.rsplit_once("||")
+        && end.split_whitespace().eq(["exit", "1"])
+    {
+        *script = format!("{test}|| exit $(($? == 127 ? 127 : 1))");
+    }
+    command
+}
+
+/// Whether a command could not be executed. `curl | grep` hides the exit code for that, but not the shell's message.
 /// With `curl || wget`, the other command has decided.
 fn lacks_command(command: &[String], code: Option<u8>, output: &str) -> bool {
     let is_of_shell = |line: &str| {
@@ -278,6 +292,20 @@ mod tests {
             ("curl; sleep 9", None, "sh: curl: not found", false),
         ] {
             assert_eq!(lacks_command(&[script.to_owned()], code, output), expected, "{script}: {output}");
+        }
+    }
+
+    #[test]
+    fn a_script_that_ends_with_exit_1_still_tells_of_a_missing_command() {
+        for (script, expected) in [
+            ("no-such-program >/dev/null 2>&1 || exit 1", 127),
+            ("no-such-program || sh -c 'exit 7' ||  exit 1\n", 1),
+            ("no-such-program || true || exit 1", 0),
+            ("no-such-program || exit 2", 2),
+        ] {
+            let command = unmasked(&["/bin/sh", "-c", script].map(str::to_owned));
+            let output = std::process::Command::new(&command[0]).args(&command[1..]).output().unwrap();
+            assert_eq!(output.status.code(), Some(expected), "{script}");
         }
     }
 

@@ -40,6 +40,7 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
         "files" if value == "keep" => spec.container_files = model::ContainerFiles::Keep,
         "runs" if value == "once" => spec.template.restart.when = model::RestartWhen::Once,
         "serve-unready" => spec.serve_unready = value.parse().ok()?,
+        "fail-open" => spec.fail_open = value.parse().ok()?,
         "fail-fast" => update.fail_fast = value.parse().ok()?,
         "watch" => update.watch = millis(value),
         "writes" => {

@@ -85,15 +85,21 @@ fn blocks(problems: &[Problem], clock: &Clock) -> String {
         let age = problem.since.map(|since| format!(", for {}", clock.age(since))).unwrap_or_default();
         let [subject, reason, command] = [
             problem.subject.to_string(),
-            problem.reason.clone() + &affected(problem),
+            problem.reason.clone() + &affected(problem) + &check_output(problem),
             problem.command.clone(),
         ]
         .map(|text| printable(&one_line(&text)));
-        let output = problem.check_output.as_ref().map(|line| printable(&one_line(line)));
-        let output = output.map(|line| format!("  the check prints: {line}\n")).unwrap_or_default();
-        format!("{heading} ({subject}{age})\n  {reason}\n{output}  $ {command}\n")
+        format!("{heading} ({subject}{age})\n  {reason}\n  $ {command}\n")
     };
     problems.iter().map(block).collect::<Vec<_>>().join("\n")
+}
+
+fn check_output(problem: &Problem) -> String {
+    problem
+        .check_output
+        .as_ref()
+        .map(|line| format!("; the check prints: {}", one_line(line)))
+        .unwrap_or_default()
 }
 
 fn table(problems: &[Problem], clock: &Clock, width: Width) -> String {
@@ -101,8 +107,8 @@ fn table(problems: &[Problem], clock: &Clock, width: Width) -> String {
         width.columns(&["KIND", "NAMESPACE", "NAME", "PROBLEM", "COMMAND"], &["SEVERITY", "TYPE", "AGE"]);
     let row = |problem: &Problem| {
         let Problem { subject, command, .. } = problem;
-        let (namespace, reason) =
-            (display::or_dash(subject.namespace()), problem.summary() + &affected(problem));
+        let namespace = display::or_dash(subject.namespace());
+        let reason = problem.summary() + &affected(problem) + &check_output(problem);
         let normal = vec![subject.noun().to_owned(), namespace, subject.name(), reason, command.clone()];
         width.cells(normal, || {
             let age = display::or_dash(problem.since.map(|since| clock.age(since)));
