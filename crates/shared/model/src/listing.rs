@@ -1,4 +1,4 @@
-//! Lists of names in messages.
+//! Lists of names, and words of commands, in messages.
 
 use std::fmt::Display;
 
@@ -10,6 +10,12 @@ pub fn first_few(items: impl IntoIterator<Item = impl Display>, limit: usize) ->
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
+}
+
+/// Returns a word as a POSIX shell has to get it.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@ use std::{
 
 use crate::{
     AllowRule, AwaitedRun, BackupPolicy, CheckTimings, ContainerSpec, CountOrPercent, FeatureLevel,
-    Generation, ImageVolumes, Instruction, LastRelease, Millis, Mode, Mount, Name, NodeLoss, OnDrain,
-    Overlap, PlacementRules, Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route, RunCause,
-    RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger, Version,
-    exposure::Exposure,
+    Generation, ImageVolumes, Instruction, LastRelease, Millis, Mode, Mount, Name, NodeLoss, ObjectKey,
+    OnDrain, Overlap, PlacementRules, Repairs, ReplicaTemplate, Replication, RevisionNumber, Rollout, Route,
+    RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Shared, Strategy, Timestamp, Trigger,
+    ValueSetKey, ValueSetKind, Version, exposure::Exposure,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -179,6 +179,25 @@ impl ServiceSpec {
             (*replication != new.replication, "replication"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
+    }
+
+    /// Iterates over the objects without which new replicas cannot start, or the routes do not work.
+    pub fn required_objects(&self, namespace: &Name) -> impl Iterator<Item = ObjectKey> {
+        let service =
+            |name: &Name| ObjectKey::Service(ServiceKey { namespace: namespace.clone(), name: name.clone() });
+        let sets = self.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(namespace)));
+        let of_routes = self.routes.iter().flat_map(Route::secrets).map(|name| {
+            let (namespace, name) = (namespace.clone(), name.clone());
+            ObjectKey::ValueSet(ValueSetKey { kind: ValueSetKind::Secret, namespace, name })
+        });
+        self.depends_on.iter().chain(&self.placement.with).map(service).chain(sets).chain(of_routes)
+    }
+
+    /// Whether a name is that of one of its further containers, or one of its aliases.
+    pub fn is_also_called(&self, name: &Name) -> bool {
+        let is_container = self.template.containers().any(|container| container.name == *name);
+        (is_container && name.as_str() != "main")
+            || self.aliases.iter().any(|alias| alias.replace(['_', '.'], "-") == name.as_str())
     }
 
     /// Returns the feature level that all servers need before the spec can be stored. Nodes need that of the template.
@@ -449,6 +468,8 @@ impl Service {
     /// The annotation of a job that runs one command for a service of its namespace. Its value is the name of that
     /// service, and rules that admit the service as a caller also admit the job.
     pub const RUN_OF: &str = "wharf/run-of";
+    /// The annotation that names the group within which `--prune` deletes. Configs and secrets have it too.
+    pub const APPLICATION: &str = "wharf/application";
 
     /// Returns the service that [`Service::RUN_OF`] names.
     pub fn run_of(&self) -> Option<ServiceKey> {

@@ -2,7 +2,7 @@
 //!
 //! The errors suggest the object that was probably meant. Start at [`status`].
 
-use model::{Mode, Name, ServiceKey, ServiceSpec, listing::first_few};
+use model::{Mode, Name, ServiceKey, listing::first_few};
 use proto::v1::{self, Reason, status_request::Services};
 
 use crate::{
@@ -149,7 +149,7 @@ pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
     let error = no_such_service(key, &known);
     let is_elsewhere = known.iter().any(|other| other.name == key.name);
     let owners =
-        all.iter().map(|found| &found.service).filter(|service| has_member(&service.spec, &key.name));
+        all.iter().map(|found| &found.service).filter(|service| service.spec.is_also_called(&key.name));
     let nearest = owners.min_by_key(|owner| owner.key.namespace != key.namespace);
     let Some(owner) = nearest.filter(|owner| owner.key.namespace == key.namespace || !is_elsewhere) else {
         return error;
@@ -161,13 +161,6 @@ pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
         ),
         false => format!("it is another name of {service}: name that service"),
     })
-}
-
-/// Whether a name is that of a container of a service, or one of its aliases.
-pub fn has_member(spec: &ServiceSpec, name: &Name) -> bool {
-    let is_container = spec.template.containers().any(|container| container.name == *name);
-    (is_container && name.as_str() != "main")
-        || spec.aliases.iter().any(|alias| alias.replace(['_', '.'], "-") == name.as_str())
 }
 
 /// The error for a job that does not exist.

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+pub use model::listing::shell_word;
+
 /// Puts each item on [`one_line`].
 pub fn lines(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().map(|item| one_line(&item) + "\n").collect()
@@ -30,12 +32,6 @@ pub fn one_line(text: &str) -> String {
 pub fn printable(text: &str) -> String {
     let plain = anstream::adapter::strip_str(text).to_string().replace('\t', "    ");
     plain.chars().map(|c| if steers(c) { '·' } else { c }).collect()
-}
-
-/// Returns a word as a POSIX shell has to get it.
-pub fn shell_word(word: &str) -> String {
-    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Formats a number with a noun: `1 replica`, `3 replicas`.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use client::{deploy::needs, query};
 use compose::{Build, LocalFiles, Translation};
 use deploy_planner::builds::Wanted;
 use manifest::{Errors, Manifests, Problem};
@@ -194,7 +193,7 @@ impl Input {
 
     /// Replaces the name of a sidecar, or another name of a service, by the name of that service.
     pub fn resolve_member(&self, target: &mut Target) {
-        let owner = self.manifests.services().find(|it| query::has_member(&it.spec, &target.service));
+        let owner = self.manifests.services().find(|it| it.spec.is_also_called(&target.service));
         if let Some(owner) = owner.filter(|_| self.declared(target).is_err()) {
             target.service = owner.key.name.clone();
         }
@@ -210,7 +209,7 @@ impl Input {
                 continue;
             };
             if selected.insert(key) {
-                for needed in needs(&service.key, &service.spec) {
+                for needed in service.spec.required_objects(&service.key.namespace) {
                     match needed {
                         ObjectKey::Service(key) => {
                             open.extend((dependencies == Dependencies::Included).then_some(key))

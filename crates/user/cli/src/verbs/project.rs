@@ -218,8 +218,7 @@ impl Project {
         let name = &key.name;
         let neighbours = || self.services.iter().filter(|found| found.service.key.namespace == key.namespace);
         let named = neighbours().find(|found| found.service.key == key);
-        let found =
-            named.or_else(|| neighbours().find(|found| query::has_member(&found.service.spec, name)))?;
+        let found = named.or_else(|| neighbours().find(|found| found.service.spec.is_also_called(name)))?;
         let is_sidecar = found.service.spec.template.sidecars.iter().any(|sidecar| sidecar.name == *name);
         Some((found, is_sidecar.then(|| name.clone())))
     }

@@ -24,7 +24,7 @@ use crate::{
     text::{lines, one_line},
 };
 
-pub const ANNOTATION: &str = "wharf/application";
+pub const ANNOTATION: &str = model::Service::APPLICATION;
 /// The start of names that no user has chosen. The rest is random.
 const GENERATED: &str = "auto-";
 

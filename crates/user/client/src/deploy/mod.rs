@@ -26,7 +26,6 @@ use proto::v1;
 pub use self::{
     application::{ANNOTATION, Ownership},
     plan::{NamespaceChange, Plan},
-    prune::needs,
     service_change::{Comparison, ServiceChange},
 };
 use self::{

@@ -6,9 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{
-    Declaration, Name, ObjectKey, Route, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind, VolumeKey,
-};
+use model::{Declaration, Name, ObjectKey, ServiceKey, ValueSetKind, VolumeKey};
 use proto::v1;
 
 use super::{application::Application, inventory::Inventory};
@@ -53,8 +51,9 @@ impl Pruning {
         let mut specs: BTreeMap<_, _> =
             known.services.iter().map(|(key, found)| (key, &*found.spec)).collect();
         specs.extend(declared.iter().filter_map(Declaration::as_service).map(|new| (&new.key, &new.spec)));
-        let needs =
-            specs.into_iter().flat_map(|(key, spec)| needs(key, spec).map(move |needed| (key, needed)));
+        let needs = specs
+            .into_iter()
+            .flat_map(|(key, spec)| spec.required_objects(&key.namespace).map(move |needed| (key, needed)));
         let mut needs: Vec<(&ServiceKey, ObjectKey)> = needs.collect();
         // The server also counts the spec of a revision that was rolled back, until the service is applied again.
         for (set, found) in &known.sets {
@@ -160,16 +159,4 @@ fn why_secret_stays(key: &ObjectKey, known: &Inventory) -> Option<String> {
         let name = set.qualified_name();
         format!("the data in volumes of its namespace may need it; delete it with `wharf secret rm {name}`")
     })
-}
-
-/// Iterates over the objects without which new replicas of a service cannot start, or its routes do not work.
-pub fn needs(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ObjectKey> {
-    let service =
-        |name: &Name| ObjectKey::Service(ServiceKey { namespace: key.namespace.clone(), name: name.clone() });
-    let sets = spec.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(&key.namespace)));
-    let of_routes = spec.routes.iter().flat_map(Route::secrets).map(|name| {
-        let (namespace, name) = (key.namespace.clone(), name.clone());
-        ObjectKey::ValueSet(ValueSetKey { kind: ValueSetKind::Secret, namespace, name })
-    });
-    spec.depends_on.iter().chain(&spec.placement.with).map(service).chain(sets).chain(of_routes)
 }

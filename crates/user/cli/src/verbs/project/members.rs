@@ -19,7 +19,7 @@ pub(super) fn check(
     named: &[Target],
     effect: Effect,
 ) -> Result<(), Failure> {
-    let is_meant = |name: &&Name| *name == owner || client::query::has_member(spec, name);
+    let is_meant = |name: &&Name| *name == owner || spec.is_also_called(name);
     let meant = Vec::from_iter(named.iter().map(|target| &target.service).filter(is_meant));
     let Some(first) = meant.first().filter(|_| meant.len() <= spec.template.sidecars.len()) else {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{deploy::needs, status::ServiceView, text::lines};
+use client::{status::ServiceView, text::lines};
 use deploy_planner::services::{self, Dialect, Existing, Messages, Options, Selection, Treatment};
 use model::{Name, ObjectKey, RolloutPhase, ServiceKey, Trigger};
 
@@ -75,8 +75,10 @@ impl Treatments {
     pub(super) fn adapt(&self, input: &mut Input, args: &args::Up, deployed: &Deployed) {
         let selected = BTreeSet::from_iter(input.manifests.services().map(|service| service.key.clone()));
         let kept = self.with(&[Treatment::Keep, Treatment::KeepAndStart]);
-        let needed =
-            kept.iter().filter_map(|key| deployed.service(key)).flat_map(|it| needs(&it.key, &it.spec));
+        let needed = kept
+            .iter()
+            .filter_map(|key| deployed.service(key))
+            .flat_map(|it| it.spec.required_objects(&it.key.namespace));
         let mut left_out = BTreeSet::from_iter(needed.filter(|key| key.as_service().is_none()));
         let mut messages = Messages::default();
         for (project, service) in input.translated_mut() {
