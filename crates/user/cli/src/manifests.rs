@@ -1,5 +1,5 @@
 //! Reads manifests and Compose files: the files of the command line ([`files`]), with the variables and the files that
-//! they name. [`projects`] decides which of them are Compose projects. Start at [`read`].
+//! they name. [`projects`] decides which of them are Compose projects. Start at [`read_named`].
 
 mod disk;
 pub mod file_archive;
@@ -18,6 +18,7 @@ use std::{
 };
 
 use client::text::count;
+use compose::Translation;
 use manifest::{Errors, Inputs, Manifests, Source, Style, TargetNamespace};
 use model::{Name, value_set::MAX_SET_BYTES};
 
@@ -31,22 +32,19 @@ pub use files::{has_manifests, read_limited};
 pub use input::{Dependencies, Input};
 use projects::Projects;
 
-/// Reads all manifests and Compose files with the files that they name. The errors of all manifests are reported
-/// together.
-///
-/// The namespace of the command is the default for manifests without one; beside a Compose project, it is that of the
-/// project. As with kubectl, manifests with a different namespace are refused if it was set with `-n`, but not if it
-/// comes from the environment.
-pub fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result<Input, Failure> {
-    read_with(global, paths, variables, Unreadable::Error).inspect(print_warnings)
+/// Reads all manifests and Compose files with the files that they name, for a cluster that does not exist yet.
+pub async fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result<Input, Failure> {
+    read_with(global, paths, variables, Purpose::NewCluster).await.inspect(print_warnings)
 }
 
-/// Like [`read`], with the subfolders and the new images that the command line names.
-pub fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, Failure> {
+/// Reads the files of the command line, with the subfolders and the new images that it names.
+pub async fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, Failure> {
     if args.prune && !args.subfolders.recursive {
         subfolders::refuse_unread(&args.files)?;
     }
-    let mut input = read(global, &subfolders::expand(args.files, args.subfolders)?, &args.variables)?;
+    let paths = subfolders::expand(args.files, args.subfolders)?;
+    let mut input =
+        read_with(global, &paths, &args.variables, Purpose::Deploy).await.inspect(print_warnings)?;
     input.replace_images(args.images)?;
     input.may_change_mounts = args.change_mounts;
     input.may_take_over = args.take_over;
@@ -57,13 +55,13 @@ pub fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, Failure
     Ok(input)
 }
 
-/// Reads manifests whose objects are to be deleted. The files with values may be missing, and count as empty then.
-pub fn read_for_deletion(
+/// Reads manifests whose objects are to be deleted.
+pub async fn read_for_deletion(
     global: &Global,
     paths: &[PathBuf],
     variables: &Variables,
 ) -> Result<Input, Failure> {
-    let input = read_with(global, paths, variables, Unreadable::Empty)?;
+    let input = read_with(global, paths, variables, Purpose::Deletion).await?;
     // The warnings of a project are about the way in which it runs.
     if input.projects.is_empty() {
         print_warnings(&input);
@@ -71,50 +69,71 @@ pub fn read_for_deletion(
     Ok(input)
 }
 
-/// Reads one Compose project, also from a folder that has manifests. Prints no warnings.
-pub fn read_project(global: &Global, project: &ProjectFiles) -> Result<Input, Failure> {
-    read_project_for(global, project, &[])
-}
-
-/// Like [`read_project`], with the profiles of these services.
-pub fn read_project_for(
+/// Reads one Compose project with the profiles of these services, also from a folder that has manifests. Prints no
+/// warnings.
+pub async fn read_project(
     global: &Global,
     project: &ProjectFiles,
     services: &[Target],
 ) -> Result<Input, Failure> {
-    let mut projects = Projects::only(project)?;
-    projects.activate(services);
+    let projects = Projects::only(global, project, services).await?;
     let translations = projects.translate(global)?;
     check_variables(&project.variables, &projects, &BTreeSet::new())?;
-    let namespace = translations.first().map_or(&global.namespace, |only| &only.namespace).clone();
-    Ok(Input::new(global, Manifests::default(), translations, namespace))
+    Ok(input(global, Manifests::default(), translations, &projects))
 }
 
-/// Like [`read_project_for`], for commands that work without the files. Prints nothing.
-pub fn translate_if_valid(global: &Global, project: &ProjectFiles, services: &[Target]) -> Option<Input> {
-    let mut projects = Projects::only(project).ok()?;
-    projects.activate(services);
-    let translation = projects.translate_only(global).ok()?;
-    let namespace = translation.namespace.clone();
-    Some(Input::new(global, Manifests::default(), vec![translation], namespace))
+/// Like [`read_project`], for commands that work without the files. Prints nothing.
+pub async fn translate_if_valid(
+    global: &Global,
+    project: &ProjectFiles,
+    services: &[Target],
+) -> Option<Input> {
+    let projects = Projects::only(global, project, services).await.ok()?;
+    Some(input(global, Manifests::default(), vec![projects.translate_only(global).ok()?], &projects))
 }
 
 /// Reads one Compose project with the profiles of these services, without translating it.
-pub fn load_project(project: &ProjectFiles, services: &[Target]) -> Result<compose::Project, Failure> {
-    let mut projects = Projects::only(project)?;
-    projects.activate(services);
-    projects.load().map_err(|errors| invalid(&errors, projects::FORMAT))
+pub async fn load_project(
+    global: &Global,
+    project: &ProjectFiles,
+    services: &[Target],
+) -> Result<compose::Project, Failure> {
+    Projects::only(global, project, services)
+        .await?
+        .load()
+        .map_err(|errors| invalid(&errors, projects::FORMAT))
+}
+
+fn input(
+    global: &Global,
+    manifests: Manifests,
+    translations: Vec<Translation>,
+    read: &Projects<'_>,
+) -> Input {
+    let namespace = default_namespace(global, &translations).clone();
+    Input {
+        stored_variables: read.stored_variables(),
+        ..Input::new(global, manifests, translations, namespace)
+    }
+}
+
+/// The namespace of the command is the default for manifests without one; beside a Compose project, it is that of the
+/// project. As with kubectl, manifests with a different namespace are refused if it was set with `-n`, but not if it
+/// comes from the environment.
+fn default_namespace<'a>(global: &'a Global, translations: &'a [Translation]) -> &'a Name {
+    if let [only] = translations { &only.namespace } else { &global.namespace }
 }
 
 pub fn print_warnings(input: &Input) {
     report(&manifest::render_warnings(&input.manifests.warnings, &Style::COLOURS));
 }
 
-fn read_with(
+/// The errors of all manifests are reported together.
+async fn read_with(
     global: &Global,
     paths: &[PathBuf],
     variables: &Variables,
-    unreadable: Unreadable,
+    purpose: Purpose,
 ) -> Result<Input, Failure> {
     let (mut files, mut projects) = (Vec::new(), Projects::new(variables));
     for path in paths {
@@ -130,7 +149,7 @@ fn read_with(
         }
     }
     let parser =
-        Parser { global, variables, unreadable, declared: RefCell::default(), values: RefCell::default() };
+        Parser { global, variables, purpose, declared: RefCell::default(), values: RefCell::default() };
     let mut parsed = parser.parse(&files, &global.namespace);
     // A folder can also contain YAML files that are values of its configs, and no manifests.
     let before = files.len();
@@ -139,17 +158,17 @@ fn read_with(
     if let Some(file) = files.iter().find(|file| parsed.is_err() && projects::is_compose(&file.text)) {
         return Err(projects::refuse_in_folder(file));
     }
+    if purpose != Purpose::NewCluster {
+        projects.fetch_variables(global).await;
+    }
     let translations = projects.translate(global)?;
-    let namespace = match translations.as_slice() {
-        [only] => only.namespace.clone(),
-        _ => global.namespace.clone(),
-    };
-    if files.len() < before || namespace != global.namespace {
-        parsed = parser.parse(&files, &namespace);
+    let namespace = default_namespace(global, &translations);
+    if files.len() < before || *namespace != global.namespace {
+        parsed = parser.parse(&files, namespace);
     }
     let manifests = parsed.map_err(|errors| invalid(&errors, "manifests"))?;
     check_variables(variables, &projects, &parser.declared.borrow())?;
-    let mut input = Input::new(global, manifests, translations, namespace);
+    let mut input = input(global, manifests, translations, &projects);
     // Standard input and pipes belong to the current folder.
     if let Some(first) =
         files.first().filter(|file| input.projects.is_empty() && Path::new(&file.name).is_file())
@@ -159,18 +178,20 @@ fn read_with(
     Ok(input)
 }
 
-/// The meaning of a file or folder with values that cannot be read.
-#[derive(Clone, Copy)]
-enum Unreadable {
-    Error,
-    Empty,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Deploy,
+    /// There is no cluster that could have variables.
+    NewCluster,
+    /// The files with values may be missing, and count as empty then.
+    Deletion,
 }
 
 /// Parses manifests, and records what they refer to.
 struct Parser<'a> {
     global: &'a Global,
     variables: &'a Variables,
-    unreadable: Unreadable,
+    purpose: Purpose,
     /// The names of variables.
     declared: RefCell<BTreeSet<String>>,
     /// The canonical paths of the files with values.
@@ -191,18 +212,18 @@ impl Parser<'_> {
         let read_file = |manifest: &str, path: &str| {
             self.values.borrow_mut().extend(value_path(manifest, path).canonicalize());
             let value = read_value(manifest, path);
-            match self.unreadable {
-                Unreadable::Error => value,
-                Unreadable::Empty => {
+            match self.purpose {
+                Purpose::Deploy | Purpose::NewCluster => value,
+                Purpose::Deletion => {
                     Ok(value.ok().filter(|value| value.len() <= MAX_SET_BYTES).unwrap_or_default())
                 }
             }
         };
         let read_folder = |manifest: &str, path: &str| {
             let folder = value_path(manifest, path);
-            let files = match self.unreadable {
-                Unreadable::Error => value_folder::read(&folder)?,
-                Unreadable::Empty => value_folder::read(&folder).unwrap_or_default(),
+            let files = match self.purpose {
+                Purpose::Deploy | Purpose::NewCluster => value_folder::read(&folder)?,
+                Purpose::Deletion => value_folder::read(&folder).unwrap_or_default(),
             };
             self.values.borrow_mut().extend(files.keys().flat_map(|key| folder.join(key).canonicalize()));
             Ok(files)

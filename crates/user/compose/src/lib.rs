@@ -18,7 +18,7 @@ pub use container_names::ContainerNames;
 pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request, StoredVariables};
 pub use load::{
     FILE_NAMES, LOCAL_CONTEXT, MASK, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name,
-    split_command,
+    split_command, stored_secret,
 };
 pub use translate::*;
 pub use tree::{Node, Scalar, Value, Variable};

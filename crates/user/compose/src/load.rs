@@ -38,6 +38,7 @@ mod recognize;
 use std::path::PathBuf;
 
 use manifest::{Errors, Problem};
+use model::Name;
 
 pub use contexts::LOCAL_CONTEXT;
 pub use inputs::{FILE_NAMES, OVERRIDE_NAMES, default_files};
@@ -124,11 +125,23 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
 
 /// Returns the name of a project. Unlike [`load`], it does not need the variables and env files of the services.
 pub fn project_name(request: &Request<'_>) -> Result<String, Errors> {
+    names(request).map(|(project, _)| project)
+}
+
+/// Returns the arguments with which [`load`] will call [`crate::Files::stored_variables`], if it does.
+pub fn stored_secret(request: &Request<'_>) -> Option<(String, Name)> {
+    names(request).ok().and_then(|(project, secret)| Some((project, secret?)))
+}
+
+/// Returns the names of a project, and of the secret with its variables.
+fn names(request: &Request<'_>) -> Result<(String, Option<Name>), Errors> {
     let mut context = Context::new(request);
     let inputs = Inputs::find(&mut context)?;
     let documents = inputs.read_documents(&mut context)?;
-    match contexts::choose(&documents, &inputs, &mut context)? {
-        Choice::Other(request) => project_name(&request),
-        Choice::Present | Choice::Forbidden(_) => inputs.project_name(&documents, &mut context),
+    if let Choice::Other(request) = contexts::choose(&documents, &inputs, &mut context)? {
+        return names(&request);
     }
+    let project = inputs.project_name(&documents, &mut context)?;
+    let setting = stored::setting(&documents, &inputs, &mut context);
+    Ok((project, setting.and_then(|setting| Name::new(setting.text()?).ok())))
 }

@@ -32,7 +32,7 @@ use self::{cluster::Cluster, hosts::Hosts};
 pub async fn run(global: &Global, args: args::Dev) -> Result<Code, Failure> {
     preflight::check_may_run(global).await?;
     // Read the manifests before anything is started, to report errors early.
-    let input = read_manifests(global, &args.files, &args.variables)?;
+    let input = read_manifests(global, &args.files, &args.variables).await?;
     if args.nodes == 1 {
         preflight::check_ports(&input.manifests.clone().into_services())?;
     }

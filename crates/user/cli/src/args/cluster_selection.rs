@@ -211,6 +211,7 @@ mod tests {
         };
         let global = Global {
             spare_connection: Default::default(),
+            stored_variables: Default::default(),
             given_namespace: None,
             namespace: "default".parse().unwrap(),
             socket: value(sources.socket).into(),

@@ -39,8 +39,10 @@ mod value_set;
 mod volume;
 
 use std::{
+    collections::BTreeMap,
     ffi::{OsStr, OsString},
     path::PathBuf,
+    sync::Arc,
 };
 
 use clap::{
@@ -48,6 +50,7 @@ use clap::{
     builder::Resettable, parser::ValueSource,
 };
 use model::Name;
+use tokio::sync::Mutex;
 
 use self::target::read_name;
 pub use self::{
@@ -151,6 +154,9 @@ pub struct Global {
     pub operands: operands::Operands,
     #[arg(skip)]
     pub(crate) spare_connection: spare_connection::Spare,
+    /// The results of this command's requests for `x-wharf.variables`, by the names of the secrets.
+    #[arg(skip)]
+    pub(crate) stored_variables: Arc<Mutex<BTreeMap<String, Result<::compose::StoredVariables, String>>>>,
 }
 
 impl Global {

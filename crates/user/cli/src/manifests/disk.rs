@@ -8,7 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::{FileError, FileKind, Files, LocalFiles, Metadata};
+use compose::{FileError, FileKind, Files, LocalFiles, Metadata, StoredVariables};
+use model::Name;
 
 use super::{file_archive, read_limited};
 
@@ -20,6 +21,8 @@ pub(super) struct Disk {
     pub unseen: RefCell<BTreeSet<String>>,
     /// The variables of `--set`, which replace stored ones even if they are empty.
     pub set: BTreeMap<String, String>,
+    /// The variables that the cluster has, by the names of the projects and of their secrets.
+    pub stored: BTreeMap<(String, Name), Result<StoredVariables, String>>,
 }
 
 impl Files for Disk {
@@ -52,12 +55,14 @@ impl Files for Disk {
         file_archive::tag(files).map_err(file_error)
     }
 
-    fn stored_variables(
-        &self,
-        project: &str,
-        secret: &model::Name,
-    ) -> Result<compose::StoredVariables, String> {
-        let mut stored = super::stored_variables::read(project, secret)?;
+    fn stored_variables(&self, project: &str, secret: &Name) -> Result<StoredVariables, String> {
+        // `wharf dev` reads its files before it has a cluster.
+        let absent = || {
+            let namespace = compose::namespace_name(project).ok_or("the project has no namespace")?;
+            Ok(StoredVariables { secret: format!("{namespace}/{secret}"), values: None })
+        };
+        let mut stored =
+            self.stored.get(&(project.to_owned(), secret.clone())).cloned().unwrap_or_else(absent)?;
         for (name, value) in stored.values.iter_mut().flatten() {
             self.unseen.borrow_mut().remove(name);
             self.set.get(name).inspect(|set| value.clone_from(set));

@@ -34,6 +34,7 @@ pub struct Input {
     pub ignored_namespace: Option<Name>,
     /// The images that projects can build, also if their builds are skipped.
     pub buildable: BTreeSet<String>,
+    pub stored_variables: Vec<compose::StoredVariables>,
     pub wanted_builds: Wanted,
     /// `--quiet-build`.
     pub hides_builds: bool,
@@ -80,6 +81,7 @@ impl Input {
                 .map(|build| build.image.clone())
                 .collect(),
             folder: projects.first().map_or_else(|| ".".into(), |project| project.directory.clone()),
+            stored_variables: Vec::new(),
             wanted_builds: Wanted::All,
             hides_builds: false,
             output: Default::default(),

@@ -5,19 +5,19 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::OnceLock,
 };
 
-use compose::{Node, Request, Translation};
+use compose::{Node, Request, StoredVariables, Translation};
 use manifest::Errors;
 use model::Name;
 
 use super::{
     disk::Disk,
     files::{File, Origin, collect, names_api_version},
-    invalid,
+    invalid, stored_variables,
 };
 use crate::{
     args::{ComposeOptions, Global, ProjectFiles, Variables, target::Target},
@@ -53,12 +53,26 @@ impl<'a> Projects<'a> {
             variables,
             profiles: Vec::new(),
             paths: Vec::new(),
-            disk: Disk { known: BTreeMap::new(), unseen, set: variables.set.iter().cloned().collect() },
+            disk: Disk { unseen, set: variables.set.iter().cloned().collect(), ..Disk::default() },
         }
     }
 
-    /// Returns the one project of these files and folders. No paths stand for the working directory.
-    pub fn only(project: &'a ProjectFiles) -> Result<Projects<'a>, Failure> {
+    /// Returns the one project of these files and folders, with the profiles of these services. No paths stand for the
+    /// working directory.
+    pub async fn only(
+        global: &Global,
+        project: &'a ProjectFiles,
+        services: &[Target],
+    ) -> Result<Projects<'a>, Failure> {
+        let mut projects = Projects::of_files(project)?;
+        projects.fetch_variables(global).await;
+        if !services.is_empty() {
+            projects.profiles = projects.profiles_of(services);
+        }
+        Ok(projects)
+    }
+
+    fn of_files(project: &'a ProjectFiles) -> Result<Projects<'a>, Failure> {
         let mut projects = Projects { paths: vec![Vec::new()], ..Projects::new(&project.variables) };
         for path in &project.files {
             if path.is_dir() {
@@ -124,11 +138,19 @@ impl<'a> Projects<'a> {
         compose::load(&self.request(&self.paths[0]))
     }
 
-    /// Activates the profiles of these services of the only project.
-    pub fn activate(&mut self, services: &[Target]) {
-        if !services.is_empty() {
-            self.profiles = self.profiles_of(services);
+    /// Asks the cluster for the variables that it has for these projects.
+    pub async fn fetch_variables(&mut self, global: &Global) {
+        let wanted = Vec::from_iter(
+            self.paths.iter().filter_map(|paths| compose::stored_secret(&self.request(paths))),
+        );
+        for (project, secret) in wanted {
+            let read = stored_variables::read(global, &project, &secret).await;
+            self.disk.stored.insert((project, secret), read);
         }
+    }
+
+    pub fn stored_variables(&self) -> Vec<StoredVariables> {
+        self.disk.stored.values().flatten().cloned().collect()
     }
 
     fn profiles_of(&self, services: &[Target]) -> Vec<String> {
@@ -204,17 +226,17 @@ pub(super) fn refuse_in_folder(file: &File) -> Failure {
 }
 
 /// Returns a project for commands that also work without its files, or with invalid ones.
-pub fn load_if_valid(project: &ProjectFiles) -> Option<compose::Project> {
-    Projects::only(project).ok()?.load().ok()
+pub async fn load_if_valid(global: &Global, project: &ProjectFiles) -> Option<compose::Project> {
+    Projects::only(global, project, &[]).await.ok()?.load().ok()
 }
 
 /// Whether a command has files for its project, valid or not.
-pub fn has_files(project: &ProjectFiles) -> bool {
+pub async fn has_files(global: &Global, project: &ProjectFiles) -> bool {
     let folder = project.variables.compose.project_directory.clone().unwrap_or_else(|| ".".into());
     let folder = std::path::absolute(folder).unwrap_or_default();
     !project.files.is_empty()
         || folder.ancestors().any(|folder| !usual_files(folder).is_empty())
-        || load_if_valid(project).is_some()
+        || load_if_valid(global, project).await.is_some()
 }
 
 /// Returns the name of a project that the command line or the environment gives, and not its files.
@@ -228,7 +250,7 @@ pub fn namespace_of(project: &ProjectFiles) -> Result<Name, Failure> {
     let name = match given_name(project) {
         Some(name) => name,
         None => {
-            let projects = Projects::only(project)?;
+            let projects = Projects::of_files(project)?;
             compose::project_name(&projects.request(&projects.paths[0])).map_err(|errors| {
                 let failure = Failure::new("the name of the Compose project is unknown");
                 let causes = errors.problems().iter().map(|problem| problem.message.clone());

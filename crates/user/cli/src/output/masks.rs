@@ -22,6 +22,10 @@ pub fn add(value: &str) {
         .extend(forms.map(|text| (Reverse(text.len()), text)));
 }
 
+pub fn hides_any() -> bool {
+    !HIDDEN.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+}
+
 pub fn masked(text: &str) -> String {
     let hidden = HIDDEN.read().unwrap_or_else(PoisonError::into_inner);
     hidden.iter().fold(text.to_owned(), |text, (_, value)| text.replace(value, compose::MASK))

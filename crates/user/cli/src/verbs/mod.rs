@@ -27,7 +27,6 @@ use crate::{
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     destination::announce(global);
-    crate::manifests::stored_variables::select_cluster(global);
     if matches!(verb, Verb::Run(_)) {
         // The output belongs to the command.
         be_quiet();
@@ -38,7 +37,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     let code = match verb {
         Verb::Apply(args) => deploy::apply::run(global, args).await?,
         Verb::Diff(args) => deploy::diff::run(global, args).await?,
-        Verb::Convert(args) => deploy::convert::run(global, &args)?,
+        Verb::Convert(args) => deploy::convert::run(global, &args).await?,
         Verb::Add { block } => deploy::add::run(block)?,
         Verb::Up { args, dry_run } => return project::up(global, args, dry_run).await,
         Verb::Down(args) => project::down(global, args).await?,

@@ -92,11 +92,11 @@ pub async fn compose(global: &Global, args: args::Compose) -> Result<ExitCode, F
         }
         ComposeVerb::Config(mut args) => {
             args.project.follow(files);
-            config::run(global, args)?
+            config::run(global, args).await?
         }
         ComposeVerb::Convert(mut args) => {
             args.project.follow(files);
-            convert::run(global, &args)?
+            convert::run(global, &args).await?
         }
         ComposeVerb::Version(args) => print_version(&args)?,
         ComposeVerb::Ls(args) => lists::projects(&mut connect(global).await?, global, args).await?,
@@ -183,7 +183,7 @@ struct Project {
 impl Project {
     async fn open(global: &Global, files: ProjectFiles) -> Result<Project, Failure> {
         let mut global = global.clone();
-        let loaded = projects::load_if_valid(&files);
+        let loaded = projects::load_if_valid(&global, &files).await;
         if global.named_namespace().is_none() {
             // Standard input can be read only once.
             let of_files = loaded.as_ref().and_then(|project| compose::namespace_name(&project.name));
@@ -256,11 +256,11 @@ impl Project {
 
     /// Returns the services that a command without names changes: those of the active profiles, and the jobs that
     /// deploys run. Without files, or with `orphans`, the origins that deploys have recorded decide.
-    fn whole(&self, orphans: bool) -> Result<BTreeSet<ServiceKey>, Failure> {
+    async fn whole(&self, orphans: bool) -> Result<BTreeSet<ServiceKey>, Failure> {
         let given = projects::given_name(&self.files).filter(|_| self.files.files.is_empty());
         let name = match self.loaded.as_ref().map(|project| project.name.clone()).or(given) {
             Some(name) => name,
-            None => manifests::load_project(&self.files, &[])?.name,
+            None => manifests::load_project(&self.global, &self.files, &[]).await?.name,
         };
         let active = self.loaded.as_ref().and_then(|project| project.root.get("services"));
         let is_meant = |service: &&Service| {

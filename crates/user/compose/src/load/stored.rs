@@ -23,6 +23,15 @@ pub(super) struct Stored {
     missing: Option<(Node, String)>,
 }
 
+pub(super) fn setting(
+    documents: &[extended_yaml::Node],
+    inputs: &Inputs,
+    context: &mut Context<'_>,
+) -> Option<Node> {
+    let written = documents.iter().rev().find_map(|document| entry(entry(document, "x-wharf")?, "variables"));
+    written.map(|node| values::convert(node.clone(), &inputs.variables, context))
+}
+
 /// Adds the variables of the secret to those of the project.
 pub(super) fn add(
     documents: &[extended_yaml::Node],
@@ -30,10 +39,7 @@ pub(super) fn add(
     inputs: &mut Inputs,
     context: &mut Context<'_>,
 ) -> Result<(), Errors> {
-    let written = documents.iter().rev().find_map(|document| entry(entry(document, "x-wharf")?, "variables"));
-    let Some(setting) = written.map(|node| values::convert(node.clone(), &inputs.variables, context)) else {
-        return Ok(());
-    };
+    let Some(setting) = setting(documents, inputs, context) else { return Ok(()) };
     if setting.text() == Some(MASK) {
         context.error(
             &setting.at,

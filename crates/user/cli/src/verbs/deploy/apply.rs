@@ -52,7 +52,7 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
         ..Ownership::from(&args.manifests)
     };
     let output = args.result.reserve(args.dry_run)?;
-    let mut input = manifests::read_named(global, args.manifests)?;
+    let mut input = manifests::read_named(global, args.manifests).await?;
     input.output = output;
     input.consent = args.consent;
     input.defers_first_pushes = true;

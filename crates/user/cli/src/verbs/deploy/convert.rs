@@ -9,24 +9,25 @@ use super::apply::local_data;
 use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
-    manifests::{self, Input, stored_variables},
+    manifests::{self, Input},
     output::{eprint, print, warn_of},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
-pub fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
-    let mut input = manifests::read_project(global, project)?;
+pub async fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
+    let mut input = manifests::read_project(global, project, &[]).await?;
     let obstacles = input.obstacles();
     input.manifests.warnings.extend(obstacles);
     manifests::print_warnings(&input);
     Ok(input)
 }
 
-pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
-    let mut input = check(global, &args.project)?;
+pub async fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
+    let mut input = check(global, &args.project).await?;
+    let hides_values = has_stored_variables(&input);
     for secret in input.manifests.objects.iter_mut().filter(|object| object.kind() == Kind::Secret) {
         if let Declaration::ValueSet(secret) = secret {
-            secret.values.take_if(|_| stored_variables::were_read());
+            secret.values.take_if(|_| hides_values);
         }
     }
     let objects = &input.manifests.objects;
@@ -47,6 +48,10 @@ pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
     }
     eprint(&lines(notes(&input).into_iter().map(|note| format!("note: {note}"))));
     Ok(Code::Done)
+}
+
+fn has_stored_variables(input: &Input) -> bool {
+    input.stored_variables.iter().any(|stored| stored.values.is_some())
 }
 
 fn name(object: &Declaration) -> String {
@@ -78,7 +83,7 @@ fn service_document(service: &ServiceDeclaration) -> Json {
 /// Returns what users of the manifests have to know or do, which an apply of the project would tell or do.
 fn notes(input: &Input) -> Vec<String> {
     let mut notes = Vec::new();
-    if stored_variables::were_read() {
+    if has_stored_variables(input) {
         notes.push("the output lacks the values of secrets, which stay in the cluster".to_owned());
     } else if input.manifests.objects.iter().any(|object| object.kind() == Kind::Secret) {
         notes.push("the output contains the values of secrets; do not commit it as it is".to_owned());

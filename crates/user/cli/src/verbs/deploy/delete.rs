@@ -34,7 +34,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
         return whole_namespaces::run(global, &args).await;
     }
     let files = subfolders::expand(args.files.clone(), args.subfolders)?;
-    let input = manifests::read_for_deletion(global, &files, &args.variables)?;
+    let input = manifests::read_for_deletion(global, &files, &args.variables).await?;
     if !input.projects.is_empty() {
         let deployed = apply::Deployed::read(&mut connect(global).await?, &input.projects).await?;
         for project in &input.projects {

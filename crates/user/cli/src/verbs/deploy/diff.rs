@@ -18,7 +18,7 @@ use crate::{
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
     let ownership = Ownership::from(&args.manifests);
-    let input = manifests::read_named(global, args.manifests)?;
+    let input = manifests::read_named(global, args.manifests).await?;
     let planned = apply::preview(&mut connect(global).await?, input, &ownership).await?;
     let output = &args.format.output;
     let text = if output.is_data() {

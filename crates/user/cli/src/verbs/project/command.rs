@@ -12,7 +12,7 @@ use proto::v1::{self, exec_settings::Lifetime};
 use super::{Project, containers, mounted};
 use crate::{
     args::{
-        ProjectFiles, Variable,
+        Global, ProjectFiles, Variable,
         compose::{self as grammar, Process, Streams},
     },
     exit::Failure,
@@ -45,7 +45,7 @@ pub(super) async fn exec(mut project: Project, args: grammar::Exec) -> Result<Ex
         require_level(&mut project.client, FeatureLevel::COMPOSE_SEMANTICS, "detached commands").await?;
     }
     mounted::check_exec(&mut project, &target, &start).await?;
-    let mut settings = settings(&project.files, args.process)?;
+    let mut settings = settings(&project.global, &project.files, args.process).await?;
     settings.set_lifetime(if args.streams.detach { Lifetime::Detached } else { Lifetime::Container });
     exec::connect_streams(&mut project.client, key, start, settings).await
 }
@@ -56,20 +56,25 @@ pub(super) fn has_terminal(streams: &Streams) -> bool {
     !streams.no_tty && !streams.detach && stdin().is_terminal() && is_shown
 }
 
-pub(super) fn settings(files: &ProjectFiles, process: Process) -> Result<v1::ExecSettings, Failure> {
-    let env =
-        values(files, &process.env)?.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+pub(super) async fn settings(
+    global: &Global,
+    files: &ProjectFiles,
+    process: Process,
+) -> Result<v1::ExecSettings, Failure> {
+    let values = values(global, files, &process.env).await?;
+    let env = values.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
     Ok(v1::ExecSettings { env, user: process.user, working_dir: process.workdir, ..Default::default() })
 }
 
 /// Returns the variables that have a value: their own, or else that of the shell or of the project's env files.
-pub(super) fn values(files: &ProjectFiles, variables: &[Variable]) -> Result<Vec<(String, String)>, Failure> {
+pub(super) async fn values(
+    global: &Global,
+    files: &ProjectFiles,
+    variables: &[Variable],
+) -> Result<Vec<(String, String)>, Failure> {
     let needs_files = variables.iter().any(|variable| variable.value.is_none());
-    let known = needs_files
-        .then(|| projects::load_if_valid(files))
-        .flatten()
-        .map(|project| project.variables)
-        .unwrap_or_default();
+    let loaded = if needs_files { projects::load_if_valid(global, files).await } else { None };
+    let known = loaded.map(|project| project.variables).unwrap_or_default();
     let mut values = Vec::new();
     for Variable { name, value } in variables {
         let of_project =

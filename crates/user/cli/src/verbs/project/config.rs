@@ -13,7 +13,7 @@ use crate::{
     verbs::deploy::convert,
 };
 
-pub(super) fn run(global: &Global, args: Config) -> Result<Code, Failure> {
+pub(super) async fn run(global: &Global, args: Config) -> Result<Code, Failure> {
     let other_format = Some(args.format.as_str()).filter(|format| !["yaml", "json"].contains(format));
     let unknown = |format| Err(format!("{format:?} is not a format; expected yaml or json"));
     let other_format = other_format.map(|format| Output::read(format).unwrap_or_else(|| unknown(format)));
@@ -24,12 +24,12 @@ pub(super) fn run(global: &Global, args: Config) -> Result<Code, Failure> {
             );
         }
         let format = OutputFormat { output: output.map_err(Failure::new)? };
-        return convert::run(global, &args::Convert { project: args.project, format });
+        return convert::run(global, &args::Convert { project: args.project, format }).await;
     }
     if global.quiet {
-        return convert::check(global, &args.project).map(|_| Code::Done);
+        return convert::check(global, &args.project).await.map(|_| Code::Done);
     }
-    let mut project = manifests::load_project(&args.project, &args.named.named)?;
+    let mut project = manifests::load_project(global, &args.project, &args.named.named).await?;
     project.mask();
     let mut document = project.canonical();
     select(&mut document, &args)?;

@@ -60,7 +60,8 @@ struct Removal {
 }
 
 pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result<Code, Failure> {
-    let has_only_name = projects::given_name(&args.project).is_some() && !projects::has_files(&args.project);
+    let has_only_name =
+        projects::given_name(&args.project).is_some() && !projects::has_files(global, &args.project).await;
     let (mut client, namespace, removal) = match has_only_name {
         true => {
             let mut project = Project::open(global, args.project.clone()).await?;
@@ -68,7 +69,7 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
             (project.client, project.global.namespace, removal)
         }
         false => {
-            let input = manifests::read_project_for(global, &args.project, &args.services.named)?;
+            let input = manifests::read_project(global, &args.project, &args.services.named).await?;
             let (mut client, namespace) = (connect(global).await?, input.namespace.clone());
             let removal = Removal::of_files(&mut client, input, &args).await?;
             (client, namespace, removal)
@@ -370,7 +371,7 @@ pub(super) async fn remove(mut project: Project, args: grammar::Remove) -> Resul
     project.check_names(&args.services.named).await?;
     let named = &args.services.named;
     project.check_members(named, Effect::Halts)?;
-    let whole = named.is_empty().then(|| project.whole(false)).transpose()?;
+    let whole = if named.is_empty() { Some(project.whole(false).await?) } else { None };
     let is_meant = |service: &Service| match &whole {
         Some(whole) => whole.contains(&service.key),
         None => service.run_of().is_none() || named.iter().any(|target| target.service == service.key.name),

@@ -21,14 +21,14 @@ use crate::{
     },
 };
 
-fn read(
+async fn read(
     global: &Global,
     files: &ProjectFiles,
     services: &Services,
     dependencies: Dependencies,
 ) -> Result<Input, Failure> {
     let mut named = services.named.clone();
-    let mut input = manifests::read_project_for(global, files, &named)?;
+    let mut input = manifests::read_project(global, files, &named).await?;
     if !named.is_empty() {
         named.iter_mut().for_each(|target| input.resolve_member(target));
         input.select(&named, dependencies)?;
@@ -41,7 +41,7 @@ pub(super) async fn pull(
     files: &ProjectFiles,
     args: grammar::PullImages,
 ) -> Result<Code, Failure> {
-    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps))?;
+    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps)).await?;
     let client = &mut connect(global).await?;
     require_level(client, FeatureLevel::COMPOSE_SEMANTICS, "`wharf compose pull`").await?;
     nodes::wait_until_known(client).await?;
@@ -85,8 +85,9 @@ pub(super) async fn build(
     files: &ProjectFiles,
     args: grammar::Build,
 ) -> Result<Code, Failure> {
-    let mut input = read(global, files, &args.services, Dependencies::included_if(args.with_dependencies))?;
-    let values = super::command::values(files, &args.build_arg)?;
+    let mut input =
+        read(global, files, &args.services, Dependencies::included_if(args.with_dependencies)).await?;
+    let values = super::command::values(global, files, &args.build_arg).await?;
     let flags = [("--no-cache", args.no_cache), ("--pull", args.pull)];
     let mut options =
         Vec::from_iter(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned()));
@@ -115,7 +116,7 @@ pub(super) async fn push(
     files: &ProjectFiles,
     args: grammar::Push,
 ) -> Result<Code, Failure> {
-    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps))?;
+    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps)).await?;
     let on_failure = |failure: Failure| match args.ignore_push_failures {
         true => {
             warn_of(&[&failure.error().message]);

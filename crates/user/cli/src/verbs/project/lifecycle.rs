@@ -36,7 +36,7 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
         }
     }
     let orphans = matches!(verb, Lifecycle::Kill { remove_orphans: true, .. });
-    let whole = verb.targets().is_empty().then(|| project.whole(orphans)).transpose()?;
+    let whole = if verb.targets().is_empty() { Some(project.whole(orphans).await?) } else { None };
     let (deployed, code) = edits::deploy_if_wanted(&mut project, &verb, changes, whole.as_ref()).await?;
     if code != Code::Done {
         return Ok(code);

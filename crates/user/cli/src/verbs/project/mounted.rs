@@ -36,7 +36,7 @@ pub(super) async fn check_exec(
     };
     let key = target.key(&project.global.namespace);
     let named = [Target::from(key.name.clone())];
-    let Some(mut input) = translate(project, [&*running], &named) else { return Ok(()) };
+    let Some(mut input) = translate(project, [&*running], &named).await else { return Ok(()) };
     if input.select(&named, Dependencies::Omitted).is_err() {
         return Ok(());
     }
@@ -74,7 +74,8 @@ impl Changes {
     pub(super) async fn find(project: &mut Project, named: &[Target]) -> Changes {
         let mut changes = Changes::default();
         let services = Vec::from_iter(project.select(named).into_iter().map(|found| found.service.clone()));
-        let Some(whole) = translate(project, services.iter().map(|service| &*service.spec.template), named)
+        let Some(whole) =
+            translate(project, services.iter().map(|service| &*service.spec.template), named).await
         else {
             return changes;
         };
@@ -126,7 +127,7 @@ pub(super) async fn record_fetch(
     let inside = Path::new(path).file_name().map(|name| local.join(name));
     let landed =
         inside.filter(|inside| !path.ends_with("/.") && inside.exists()).unwrap_or_else(|| local.to_owned());
-    if let Some((volume, part, source)) = place_in_volume(project, target, Path::new(path))
+    if let Some((volume, part, source)) = place_in_volume(project, target, Path::new(path)).await
         && files::is_same_place(&source, &landed)
     {
         files::record_fetch(&mut project.client, &volume, &part.to_string_lossy(), began).await;
@@ -134,7 +135,7 @@ pub(super) async fn record_fetch(
 }
 
 /// Returns the volume that has a path of a container, the path in that volume, and the local path that supplies it.
-fn place_in_volume(
+async fn place_in_volume(
     project: &Project,
     target: &Target,
     path: &Path,
@@ -144,7 +145,7 @@ fn place_in_volume(
         spec.template.mounts().filter(|mount| mount.volume().is_some() && path.starts_with(mount.target()));
     let mount = around.max_by_key(|mount| mount.target().len())?;
     let Mount::Volume { name, sub_path, .. } = mount else { return None };
-    let input = translate(project, [&*spec.template], &[key.name.clone().into()])?;
+    let input = translate(project, [&*spec.template], &[key.name.clone().into()]).await?;
     let (_, source) = sources(&input, key).find(|(target, _)| *target == mount.target())?;
     let below = path.strip_prefix(mount.target()).ok()?;
     let volume = spec.template.volume_key(key, target.slot.and_then(Slot::new).unwrap_or(Slot::FIRST), name);
@@ -156,7 +157,7 @@ fn place_in_volume(
 }
 
 /// Reads the files of the project, unless none of these templates mounts any.
-fn translate<'a>(
+async fn translate<'a>(
     project: &Project,
     running: impl IntoIterator<Item = &'a ReplicaTemplate>,
     named: &[Target],
@@ -164,8 +165,8 @@ fn translate<'a>(
     let mut mounts = running.into_iter().flat_map(ReplicaTemplate::mounts);
     let has_sources =
         mounts.any(|mount| mount.has_files() || mount.volume().is_some_and(compose::is_folder_volume));
-    (has_sources && project.loaded.is_some())
-        .then(|| manifests::translate_if_valid(&project.global, &project.files, named))?
+    project.loaded.as_ref().filter(|_| has_sources)?;
+    manifests::translate_if_valid(&project.global, &project.files, named).await
 }
 
 fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {

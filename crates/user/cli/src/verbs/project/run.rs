@@ -62,12 +62,12 @@ pub(super) async fn run(
     be_quiet();
     let target = args.service().map_err(Failure::new)?;
     exec::check_terminal(args.streams.tty && args.streams.interactive && !args.streams.detach)?;
-    let mut input = manifests::read_project_for(global, &files, std::slice::from_ref(&target))?;
+    let mut input = manifests::read_project(global, &files, std::slice::from_ref(&target)).await?;
     input.consent = args.consent;
     let key = own_key(&input, &target)?;
     input.pull(args.pull);
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;
-    let mut settings = command::settings(&files, args.process.clone())?;
+    let mut settings = command::settings(global, &files, args.process.clone()).await?;
     settings.env.splice(0..0, variables_of_files(&args.env_from_file)?);
     let client = &mut connect(global).await?;
     let (tty, stdin) = (command::has_terminal(&args.streams), args.streams.interactive);

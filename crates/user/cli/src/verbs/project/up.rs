@@ -45,13 +45,13 @@ pub(super) async fn run(
 ) -> Result<ExitCode, Failure> {
     let output = args.result.reserve(mode == Mode::DryRun)?;
     args.detach |= output.is_data();
-    let mut input = read(global, &mut args)?;
+    let mut input = read(global, &mut args).await?;
     let client = &mut connect(&global.in_namespace(input.namespace.clone())).await?;
     if args.move_data {
         move_data::run(client, &mut input, mode).await?;
     } else if mode == Mode::Apply {
         if first_up::offer_folders(client, &input).await? {
-            input = read(global, &mut args)?;
+            input = read(global, &mut args).await?;
         }
         let prune = args.creation.remove_orphans && args.services.named.is_empty();
         first_up::offer_imports(client, &input, &Ownership { prune, ..Ownership::default() }).await?;
@@ -65,9 +65,9 @@ pub(super) async fn run(
 }
 
 /// Reads the selected services, with the settings of the command line.
-pub(super) fn read(global: &Global, args: &mut args::Up) -> Result<Input, Failure> {
+pub(super) async fn read(global: &Global, args: &mut args::Up) -> Result<Input, Failure> {
     let named = &mut args.services.named;
-    let mut input = manifests::read_project_for(global, &args.project, named)?;
+    let mut input = manifests::read_project(global, &args.project, named).await?;
     manifests::print_warnings(&input);
     let Creation { no_build, pull, scale, change_mounts, take_over, quiet_build, .. } = &args.creation;
     for (target, replicas) in scale {
@@ -219,6 +219,7 @@ pub(super) async fn rehearse(
     // All questions are answered.
     input.consent.yes = true;
     input.skip_builds();
+    input.stored_variables.clear();
     apply::preview(client, input.clone(), ownership).await?;
     Ok(())
 }
@@ -245,12 +246,10 @@ pub(super) async fn scale(
 ) -> Result<ExitCode, Failure> {
     let numbers = args.own.words.iter().map(|word| grammar::read_scale(word)).collect::<Result<Vec<_>, _>>();
     let is_dockers = |numbers: &Vec<(Target, u32)>| {
-        !args.own.waiting.wait
-            && numbers.iter().all(|(target, _)| target.namespace.is_none())
-            && projects::load_if_valid(&files).is_some()
+        !args.own.waiting.wait && numbers.iter().all(|(target, _)| target.namespace.is_none())
     };
     match numbers.ok().filter(is_dockers) {
-        Some(scale) => {
+        Some(scale) if projects::load_if_valid(global, &files).await.is_some() => {
             let services = Services { named: scale.iter().map(|(target, _)| target.clone()).collect() };
             let mut up = args::Up {
                 services,
@@ -262,9 +261,9 @@ pub(super) async fn scale(
             (up.creation.scale, up.timeout) = (scale, Some(Timeout::Wait(args.own.waiting.timeout)));
             run(global, up, Dialect::Compose, mode).await
         }
-        None if mode == Mode::DryRun => {
+        _ if mode == Mode::DryRun => {
             Err(Failure::new("a dry run needs SERVICE=N and the files of the project"))
         }
-        None => Ok(scale::run(&Project::open(global, files).await?.global, args.own).await?.into()),
+        _ => Ok(scale::run(&Project::open(global, files).await?.global, args.own).await?.into()),
     }
 }

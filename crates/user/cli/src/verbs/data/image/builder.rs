@@ -17,8 +17,7 @@ use tokio::{
 use super::{push::new_upload, running::Running};
 use crate::{
     exit::{Failure, OrFail as _},
-    manifests::stored_variables,
-    output::{eprint, is_quiet, report},
+    output::{eprint, is_quiet, masks, report},
 };
 
 /// How long an engine may need to answer. A client can be configured for a remote host that is gone.
@@ -222,7 +221,7 @@ impl Builder {
             command.process_group(0);
         }
         // Builders print their steps with the values of variables. Without stored ones, they keep the terminal.
-        if stored_variables::were_read() {
+        if masks::hides_any() {
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
         }
         let ended = match command.stdin(Stdio::null()).spawn() {

@@ -81,8 +81,12 @@ pub async fn fetch(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     copy(client, Files(key, Source::Present), path, to).await?;
-    let translate = || manifests::translate_if_valid(global, &ProjectFiles::default(), &[]);
-    let Some(input) = compose::is_folder_volume(&key.name).then(translate).flatten() else { return Ok(()) };
+    if !compose::is_folder_volume(&key.name) {
+        return Ok(());
+    }
+    let Some(input) = manifests::translate_if_valid(global, &ProjectFiles::default(), &[]).await else {
+        return Ok(());
+    };
     let mut folders = input.projects.iter().flat_map(|project| &project.data_folders);
     let source = folders.find(|folder| folder.volume == key.name).map(|folder| folder.path.as_path());
     // The volume of a single file stands for the folder of that file.

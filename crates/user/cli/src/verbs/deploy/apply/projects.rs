@@ -115,7 +115,7 @@ async fn push_images(
     let Built { warnings, first_pushes } = builds.execute(client, input, deployed).await?;
     settle_owners(client, input, &prepared.ownership, deployed).await?;
     build::push_files(client, input).await?;
-    stored_variables::check_unchanged(client).await?;
+    stored_variables::check_unchanged(client, &input.stored_variables).await?;
     prepared.warnings.extend(warnings);
     Ok(Prepared { first_pushes, ..prepared })
 }

@@ -43,7 +43,7 @@ pub(super) async fn deploy_if_wanted(
     let mut changed = Keys::from_iter(changes.services());
     if deploy {
         // Invalid files and refusals must not pass for an absence of changes.
-        let input = manifests::read_project_for(&project.global, &project.files, verb.targets())?;
+        let input = manifests::read_project(&project.global, &project.files, verb.targets()).await?;
         changed.extend(changes.unknown);
         if changed.is_empty() {
             home::note_if_elsewhere(&mut project.client, &input.projects).await?;
@@ -75,7 +75,7 @@ pub(super) async fn deploy_if_wanted(
     args.creation.consent = consent;
     // The programs start again even if the deploy finds no difference.
     args.creation.force_recreate = true;
-    let input = up::read(&project.global, &mut args)?;
+    let input = up::read(&project.global, &mut args).await?;
     Ok((changed, up::deploy(&mut project.client, input, &args, Dialect::Compose, Mode::Apply).await?))
 }
 
