@@ -30,6 +30,7 @@ mod login;
 mod lookup;
 mod manifests;
 mod output;
+mod planned;
 mod signals;
 mod this_node;
 mod verbs;
@@ -38,6 +39,7 @@ mod wait;
 use std::process::ExitCode;
 
 use crate::args::{Global, Verb, completion, foreign};
+pub use deploy_planner::Input;
 pub use host_planner::steps;
 
 pub use crate::{
@@ -45,7 +47,7 @@ pub use crate::{
     credentials::key_files::{BackupSecret, read_passphrase, read_small},
     exit::{Code, Failure, OrFail},
     host_name::host_name,
-    manifests::{Input, read as read_manifests},
+    manifests::read as read_manifests,
     output::{
         clock::now,
         eprint,

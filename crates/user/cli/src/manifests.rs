@@ -4,7 +4,6 @@
 mod disk;
 pub mod file_archive;
 mod files;
-mod input;
 pub mod projects;
 pub mod same_images;
 pub mod stored_variables;
@@ -19,6 +18,7 @@ use std::{
 
 use client::text::count;
 use compose::Translation;
+use deploy_planner::Input;
 use manifest::{Errors, Inputs, Manifests, Source, Style, TargetNamespace};
 use model::{Name, value_set::MAX_SET_BYTES};
 
@@ -27,9 +27,9 @@ use crate::{
     exit::{Code, Failure},
     output::report,
 };
+pub use disk::metadata;
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
-pub use input::{Dependencies, Input};
 use projects::Projects;
 
 /// Reads all manifests and Compose files with the files that they name, for a cluster that does not exist yet.
@@ -45,12 +45,12 @@ pub async fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, F
     let paths = subfolders::expand(args.files, args.subfolders)?;
     let mut input =
         read_with(global, &paths, &args.variables, Purpose::Deploy).await.inspect(print_warnings)?;
-    input.replace_images(args.images)?;
-    input.may_change_mounts = args.change_mounts;
-    input.may_take_over = args.take_over;
-    input.pull(args.pull);
-    if args.no_build {
-        input.skip_builds();
+    for (service, image) in args.images.images {
+        let key = service.key(&input.namespace);
+        input = input.with_images(&key, |declared| {
+            let followers = same_images::sharing(&declared.spec.template, "main");
+            same_images::set_main(&key, &mut declared.spec.template, &image, &followers);
+        })?;
     }
     Ok(input)
 }
@@ -111,10 +111,11 @@ fn input(
     read: &Projects<'_>,
 ) -> Input {
     let namespace = default_namespace(global, &translations).clone();
-    Input {
-        stored_variables: read.stored_variables(),
-        ..Input::new(global, manifests, translations, namespace)
-    }
+    let mut input = Input::new(manifests, translations, namespace);
+    input.ignored_namespace =
+        global.chosen_namespace().filter(|_| global.named_namespace().is_none()).cloned();
+    input.stored_variables = read.stored_variables();
+    input
 }
 
 /// The namespace of the command is the default for manifests without one; beside a Compose project, it is that of the
@@ -266,7 +267,7 @@ fn check_variables(
 }
 
 /// Prints the errors of files, and returns their summary.
-fn invalid(errors: &Errors, format: &str) -> Failure {
+pub fn invalid(errors: &Errors, format: &str) -> Failure {
     report(&format!("{}\n", errors.render(&Style::COLOURS)));
     let problems = count(errors.problems().len() as u64, "problem");
     Failure::new(format!("{problems} in the {format}; nothing was changed")).code(Code::InvalidManifest)

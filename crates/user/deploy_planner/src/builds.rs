@@ -7,8 +7,9 @@ use compose::Build;
 use model::{Digest, Millis, Mount, ReplicaTemplate, waiting::roughly};
 
 /// The images that a command is asked to build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wanted {
+    #[default]
     All,
     /// Like `All`, for a command without a deploy, which would move the tag to a reused image.
     Tagged,

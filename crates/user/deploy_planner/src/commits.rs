@@ -2,7 +2,19 @@
 //!
 //! The history decides where the checkout knows both commits. Otherwise their times do: runners often clone one commit.
 
-use model::Timestamp;
+use model::{Commit, Timestamp};
+
+use crate::{Question, Reason, Refusal};
+
+/// The commit of the latest deploy.
+#[derive(Clone, Debug)]
+pub struct Running {
+    pub id: String,
+    pub relation: Relation,
+    pub at: Option<Timestamp>,
+    /// The time of this machine.
+    pub now: Timestamp,
+}
 
 /// The position of the running commit in the history of a checkout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,5 +51,46 @@ pub fn order(relation: Relation, own: Timestamp, running: Option<Timestamp>) -> 
         Relation::BeyondClone if running == Some(own) => Order::Undecided,
         Relation::Beside => Order::Newer,
         Relation::Missing | Relation::BeyondClone => Order::Unrelated,
+    }
+}
+
+impl Running {
+    /// Returns the order of the own commit, unless `--refuse-older` forbids its deploy.
+    fn judge(&self, own: &Commit, refuses_older: bool) -> Result<Order, Refusal> {
+        let (id, running) = (&own.id, &self.id);
+        // A commit from a machine whose clock is ahead would make those from other machines look older.
+        let comparable = self.at.filter(|at| *at <= self.now || own.at > self.now);
+        match order(self.relation, own.at, comparable) {
+            Order::Older if refuses_older => {
+                let refusal = Refusal::new(format!("not deployed: commit {id} is older than {running}, which runs"));
+                Err(Refusal { reason: Reason::OlderCommit, ..refusal.help("to go back, revert it or omit --refuse-older") })
+            }
+            Order::Undecided if refuses_older => Err(Refusal::new(format!(
+                "not deployed: commit {id} has the same time as {running}, which runs, and this clone lacks their history"
+            ))
+            .help("run `git fetch --unshallow` first")),
+            order => Ok(order),
+        }
+    }
+
+    /// Refuses or asks before the builds, which take minutes and move tags.
+    pub(crate) fn question(&self, own: &Commit, refuses_older: bool) -> Result<Option<Question>, Refusal> {
+        let danger = match self.judge(own, refuses_older)? {
+            Order::Older => "would replace with an older one",
+            Order::Unrelated | Order::Undecided => "does not know. It may be out of date; see `git fetch`",
+            Order::Newer => return Ok(None),
+        };
+        Ok(Some(Question::Danger(format!(
+            "The project runs the commit {}, which this checkout {danger}.",
+            self.id
+        ))))
+    }
+
+    /// Refuses or warns at the moment of the apply, because another deploy can have come first.
+    pub fn warning(&self, own: &Commit, refuses_older: bool) -> Result<Option<String>, Refusal> {
+        let is_older = self.judge(own, refuses_older)? == Order::Older;
+        Ok(is_older.then(|| {
+            format!("the older commit {} replaces {}; --refuse-older prevents that", own.id, self.id)
+        }))
     }
 }

@@ -1,15 +1,38 @@
-//! The decisions of a deploy on the user's machine: files, deployed state and options in; steps and warnings out.
+//! The decisions of a deploy on the user's machine. This crate does no I/O.
 //!
-//! This crate does no I/O. The command line collects the facts, and a dry run uses the same decisions as a deploy.
+//! The command line loads an [`Input`], collects the [`Facts`], calls [`plan()`], and executes the steps or prints them.
+//! `down` has [`removal::plan`] in the place of that function.
+
+mod plan;
+pub mod removal;
+
+mod deployed;
+mod facts;
+mod input;
+mod messages;
+mod options;
+mod origin;
 
 pub mod builds;
 pub mod commits;
 pub mod home;
+pub mod members;
 pub mod order;
 pub mod owners;
-pub mod removal;
 pub mod services;
 pub mod variables;
 
 pub mod dockerfile;
 pub mod dockerignore;
+
+pub use self::{
+    deployed::{Deployed, DeployedService, DeployedVolume},
+    facts::{Checkout, Docker, Facts, Local, Move, Source, shown},
+    input::{Declared, Dependencies, Input},
+    messages::{Message, Messages, Question, Reason, Refusal},
+    options::{Options, Purpose, Up},
+    origin::{Origin, is_content},
+    plan::{
+        Decision, Plan, Release, Step, checkouts, file_owners, folders, local_data, plan, running_mounts,
+    },
+};

@@ -1,89 +1,181 @@
-//! Decides which services and volumes `down` deletes. Start at [`plan`].
-//!
-//! Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
-//! after the project, a volume counts only if the project's services mount it, and their application has no others.
+//! The plan of `down`. Start at [`plan`], or at [`plan_without_files`].
 
-use std::collections::BTreeSet;
+pub mod selection;
 
-use model::{Name, ServiceKey};
+use compose::Translation;
+use model::{
+    Declaration, FeatureLevel, Mode, Name, Service, ServiceKey, listing::first_few,
+    volume_names::is_anonymous,
+};
 
-use crate::order::Keys;
+use self::selection::Relation;
+use crate::{
+    Dependencies, Deployed, Facts, Input, Origin, Plan, Question, Refusal,
+    deployed::{is_anonymous_of, orphan_warning},
+    members::{self, Effect},
+    order::{Graph, Keys},
+};
 
-/// A service or job in the namespace of the project.
-#[derive(Clone, Debug)]
-pub struct Deployed {
-    pub key: ServiceKey,
-    pub relation: Relation,
-    pub application: Option<String>,
-    pub volumes: BTreeSet<Name>,
-}
-
-/// The relation of a deployed service to the files of the project.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Relation {
-    /// The files have it, in any profile.
-    Known,
-    /// Its profile is inactive, and it has no replicas. Earlier releases have declared such services for `compose run`.
-    Placeholder,
-    /// It was deployed with the project, and the files no longer have it.
-    Orphan,
-    /// It runs one command for this service.
-    RunOf(ServiceKey),
-    Foreign,
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Request {
-    /// The services of the files that the command concerns, deployed or not.
-    pub selected: Keys,
-    /// The volumes that the files give to those services. `None` if the command names no service.
-    pub volumes_of_named: Option<BTreeSet<Name>>,
-    /// The volumes that Compose would delete with the whole project.
-    pub volumes: Vec<Name>,
-    pub owns_namespace: bool,
-    pub remove_orphans: bool,
-}
-
+/// The options of `down`, by their names.
 #[derive(Debug, Default)]
-pub struct Plan {
-    pub services: Keys,
-    /// The volumes that `--volumes` deletes, unless services still use them.
-    pub volumes: Vec<Name>,
-    pub kept_orphans: Keys,
+pub struct Options {
+    /// Empty for the whole project.
+    pub named: Vec<ServiceKey>,
+    pub volumes: bool,
+    pub remove_orphans: bool,
+    pub rmi: Option<Images>,
 }
 
-pub fn plan(request: &Request, deployed: &[Deployed]) -> Plan {
-    let is_whole = request.volumes_of_named.is_none();
-    let mut plan = Plan { services: request.selected.clone(), ..Plan::default() };
-    for Deployed { key, relation, .. } in deployed {
-        match relation {
-            Relation::Orphan if request.remove_orphans => plan.services.insert(key.clone()),
-            Relation::Orphan => plan.kept_orphans.insert(key.clone()),
-            Relation::Placeholder if is_whole => plan.services.insert(key.clone()),
-            Relation::Known | Relation::Placeholder | Relation::RunOf(_) | Relation::Foreign => continue,
-        };
-    }
-    for Deployed { key, relation, .. } in deployed {
-        if let Relation::RunOf(service) = relation
-            && (plan.services.contains(service) || is_whole && request.remove_orphans)
-        {
-            plan.services.insert(key.clone());
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Images {
+    Local,
+    All,
+}
+
+#[derive(Debug)]
+pub struct Decision {
+    pub questions: Vec<Question>,
+    /// A step that fails is the last one.
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug)]
+pub enum Step {
+    /// Deletes services, deployed or not, and the configs and secrets of the files.
+    Objects {
+        services: Keys,
+        values: Vec<Declaration>,
+    },
+    /// Deletes these volumes unless services still use them, and names the unused ones that stay.
+    Volumes(Vec<Name>),
+    BuiltImage(String),
+    PulledImage(String),
+}
+
+pub fn plan(input: &Input, facts: &Facts, options: &Options) -> Plan<Decision> {
+    Plan::of(|messages| {
+        let (deployed, names) = (&facts.deployed, Vec::from_iter(options.named.iter().map(|key| &key.name)));
+        for project in &input.projects {
+            let origin = Origin::new(project, input, &facts.local);
+            origin
+                .check(project, (deployed, &facts.local), false)?
+                .into_iter()
+                .for_each(|text| messages.warn(text));
         }
-    }
-    let is_deleted = |name: &&Name| {
-        let mut users = deployed.iter().filter(|service| service.volumes.contains(*name));
-        let is_own = request.owns_namespace || users.clone().any(|user| is_surely_own(user, deployed));
-        let is_selected = request.volumes_of_named.as_ref().is_none_or(|declared| {
-            declared.contains(*name) || users.any(|user| request.selected.contains(&user.key))
-        });
-        is_own && is_selected
-    };
-    plan.volumes = request.volumes.iter().filter(is_deleted).cloned().collect();
-    plan
+        for service in input.manifests.services() {
+            members::check(&service.key.name, &service.spec, &names, Effect::Halts, messages)?;
+        }
+        let named = Keys::from_iter(options.named.iter().map(|key| input.owner(key.clone())));
+        named.iter().try_for_each(|key| input.require(key))?;
+        let mut keys = graph(deployed).with_dependents(named);
+        keys.retain(|key| input.service(key).is_some());
+        let part = input.only(&Vec::from_iter(keys), Dependencies::Omitted)?;
+        let (mut services, mut volumes) = (Keys::new(), Vec::new());
+        for project in &input.projects {
+            let mounted = part.manifests.services().flat_map(|service| service.spec.template.volumes());
+            let request = selection::Request {
+                selected: part.keys(),
+                volumes_of_named: (!names.is_empty()).then(|| mounted.cloned().collect()),
+                volumes: volumes_of(project, deployed),
+                owns_namespace: project.owns_namespace,
+                remove_orphans: options.remove_orphans,
+            };
+            let selected = selection::plan(&request, &relations(project, deployed));
+            selected.kept_orphans.iter().for_each(|key| messages.warn(orphan_warning(key)));
+            services.extend(selected.services);
+            volumes.extend(selected.volumes);
+        }
+        // Services that stay may use the configs and secrets of the named ones.
+        let values =
+            part.manifests.objects.iter().filter(|object| object.as_service().is_none() && names.is_empty());
+        let mut decision =
+            decide(Step::Objects { services, values: values.cloned().collect() }, volumes, deployed, options);
+        decision.steps.extend(options.rmi.into_iter().flat_map(|which| images_of(&part, which, facts)));
+        Ok(decision)
+    })
 }
 
-/// Whether the files have a service, and all others of its application.
-fn is_surely_own(service: &Deployed, all: &[Deployed]) -> bool {
-    let mut related = all.iter().filter(|other| other.application == service.application);
-    related.all(|other| matches!(other.relation, Relation::Known | Relation::Placeholder))
+/// Finds the services by the origin that their deploys have recorded. Configs and secrets stay. `all` are the services
+/// of the namespace, also those that are being deleted, and `selected` those that the command names, or else all.
+pub fn plan_without_files(
+    project: &str,
+    (all, selected): (&[&Service], Keys),
+    deployed: &Deployed,
+    options: &Options,
+) -> Plan<Decision> {
+    Plan::of(|messages| {
+        if options.rmi.is_some() {
+            return Err(Refusal::new("--rmi needs the files of the project; nothing was deleted")
+                .help("name them with -f"));
+        }
+        let names = Vec::from_iter(options.named.iter().map(|key| &key.name));
+        for service in all.iter().filter(|service| service.run_of().is_none()) {
+            members::check(&service.key.name, &service.spec, &names, Effect::Halts, messages)?;
+        }
+        let keys = graph(deployed).with_dependents(selected);
+        let (mut services, mut volumes) = (Keys::new(), Vec::new());
+        for service in all.iter().filter(|service| keys.contains(&service.key)) {
+            let Some(origin) = Origin::of(service).filter(|origin| origin.project == project) else {
+                messages.warn(format!(
+                    "{} stays, because it is not known to be part of the project",
+                    service.key
+                ));
+                continue;
+            };
+            let is_own = |volume: &&Name| {
+                is_anonymous(volume) || origin.volumes.iter().any(|own| own == volume.as_str())
+            };
+            volumes.extend(service.spec.template.volumes().into_iter().filter(is_own).cloned());
+            services.insert(service.key.clone());
+        }
+        Ok(decide(Step::Objects { services, values: Vec::new() }, volumes, deployed, options))
+    })
+}
+
+fn decide(objects: Step, mut volumes: Vec<Name>, deployed: &Deployed, options: &Options) -> Decision {
+    volumes.retain(|_| options.volumes);
+    let existing = deployed.volumes.iter().map(|found| &found.volume.key);
+    let names = first_few(existing.filter(|key| volumes.contains(&key.name)), usize::MAX);
+    let question =
+        (!names.is_empty()).then(|| Question::Danger(format!("This deletes the data of volume {names}.")));
+    Decision { questions: question.into_iter().collect(), steps: vec![objects, Step::Volumes(volumes)] }
+}
+
+fn graph(deployed: &Deployed) -> Graph {
+    Graph::of(deployed.services.iter().map(|found| &found.service))
+}
+
+fn images_of(input: &Input, which: Images, facts: &Facts) -> Vec<Step> {
+    let built = input.builds().filter(|(_, build)| which == Images::All || build.published.is_none());
+    let deletes_pulled = which == Images::All && !facts.lacks(FeatureLevel::COMPOSE_SEMANTICS);
+    let pulled = input.images().into_iter().filter(|_| deletes_pulled).map(Step::PulledImage);
+    built.map(|(_, build)| Step::BuiltImage(build.image.clone())).chain(pulled).collect()
+}
+
+/// Returns the volumes that Compose would delete.
+fn volumes_of(project: &Translation, deployed: &Deployed) -> Vec<Name> {
+    let named = project.named_volumes.iter().filter(|named| !named.is_external).map(|named| &named.volume);
+    let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
+    named.chain(existing.filter(|name| is_anonymous_of(project, name))).cloned().collect()
+}
+
+fn relations(project: &Translation, deployed: &Deployed) -> Vec<selection::Deployed> {
+    let orphans = deployed.orphans(project);
+    let describe = |service @ Service { key, spec, .. }: &Service| {
+        let is_empty = spec.mode == Mode::Replicated && spec.replicas == 0;
+        let relation = match service.run_of() {
+            Some(owner) => Relation::RunOf(owner),
+            None if is_empty && project.inactive.contains(&key.name) => Relation::Placeholder,
+            None if project.knows(key.name.as_str()) => Relation::Known,
+            None if orphans.iter().any(|orphan| orphan.key == *key) => Relation::Orphan,
+            None => Relation::Foreign,
+        };
+        selection::Deployed {
+            key: key.clone(),
+            relation,
+            application: service.annotations.get(Service::APPLICATION).cloned(),
+            volumes: spec.template.volumes().into_iter().cloned().collect(),
+        }
+    };
+    deployed.services.iter().map(|found| describe(&found.service)).collect()
 }

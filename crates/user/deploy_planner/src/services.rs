@@ -1,6 +1,11 @@
 //! Decides what `up` does with each service that exists already, and adapts its declaration. Start at [`treatment`].
 
-use model::{ImageRef, Millis, Mode, Name, Service, ServiceDeclaration, ServiceSpec};
+use model::{
+    ImageRef, Millis, Mode, Name, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
+    volume_names::is_anonymous,
+};
+
+use crate::Messages;
 
 /// The defaults of a deploy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,13 +65,6 @@ pub enum Treatment {
     KeepAndStart,
 }
 
-/// The lines for the user.
-#[derive(Debug, Default)]
-pub struct Messages {
-    pub notes: Vec<String>,
-    pub warnings: Vec<String>,
-}
-
 impl Existing {
     pub fn runs_again(&self, options: &Options) -> bool {
         self.has_ended
@@ -97,7 +95,7 @@ pub fn treatment(service: &Existing, options: &Options) -> Treatment {
 
 impl Treatment {
     /// Adapts the declaration of a deployed service. Returns whether it has to be sent.
-    pub fn adapt(
+    pub(crate) fn adapt(
         self,
         service: &mut ServiceDeclaration,
         before: &Service,
@@ -106,12 +104,10 @@ impl Treatment {
     ) -> bool {
         let (name, number, grace) = (&before.key.name, before.spec.replicas, before.spec.template.stop_grace);
         if options.dialect == Dialect::Compose && service.keep_replicas && number > 1 {
-            messages
-                .notes
-                .push(format!("{name} keeps its {number} replicas; `--scale {name}=1` returns to one"));
+            messages.note(format!("{name} keeps its {number} replicas; `--scale {name}=1` returns to one"));
         }
         if options.stop_timeout.is_some_and(|timeout| timeout != grace) {
-            messages.warnings.push(format!(
+            messages.warn(format!(
                 "if {} is replaced, it has {grace} to stop: rollouts use `stop_grace_period`",
                 before.key
             ));
@@ -133,7 +129,7 @@ fn scale_only(service: &mut ServiceDeclaration, before: &ServiceSpec, messages: 
     }
     if replicas > before.replicas {
         let name = &service.key.name;
-        messages.notes.push(format!(
+        messages.note(format!(
             "with --no-recreate, new replicas of {name} also get its deployed image and settings"
         ));
     }
@@ -147,16 +143,37 @@ fn scale_only(service: &mut ServiceDeclaration, before: &ServiceSpec, messages: 
 }
 
 /// Removes the dependencies that `--no-deps` leaves unmet, because the rollout would wait for them.
-pub fn omit_dependencies(
+pub(crate) fn omit_dependencies(
     service: &mut ServiceDeclaration,
     is_met: impl Fn(&Name) -> bool,
     messages: &mut Messages,
 ) {
     let spec = &mut service.spec;
     for name in spec.depends_on.iter().filter(|name| !is_met(name)) {
-        messages.notes.push(format!("{} starts without {name}, on which it depends", service.key.name));
+        messages.note(format!("{} starts without {name}, on which it depends", service.key.name));
     }
     for names in [&mut spec.depends_on, &mut spec.depends_on_start, &mut spec.depends_on_optional] {
         names.retain(&is_met);
     }
+}
+
+/// Iterates over the dependencies of a service that have to be ready, or to succeed.
+pub fn required_health(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ServiceKey> {
+    let is_required =
+        |name: &&Name| !spec.depends_on_start.contains(name) && !spec.depends_on_optional.contains(name);
+    spec.depends_on.iter().filter(is_required).map(|name| ServiceKey { name: name.clone(), ..key.clone() })
+}
+
+/// Returns the anonymous volumes that `up -V` and `rm -v` delete, and says why those of members stay.
+pub fn renewable_volumes<'a>(service: &'a Service, messages: &mut Messages) -> Vec<&'a Name> {
+    let anonymous =
+        Vec::from_iter(service.spec.template.volumes().into_iter().filter(|name| is_anonymous(name)));
+    if service.spec.has_members() && !anonymous.is_empty() {
+        messages.warn(format!(
+            "{} keeps its anonymous volumes, because its members cannot start without them; `down -v` deletes all its data",
+            service.key
+        ));
+        return Vec::new();
+    }
+    anonymous
 }

@@ -37,18 +37,7 @@ impl Files for Disk {
     }
 
     fn metadata(&self, path: &Path) -> Result<Metadata, FileError> {
-        let found = std::fs::metadata(path).map_err(file_error)?;
-        let kind = match (found.is_file(), found.is_dir()) {
-            (true, _) => FileKind::File,
-            (_, true) => FileKind::Folder,
-            (false, false) => FileKind::Other,
-        };
-        Ok(Metadata {
-            kind,
-            mode: found.permissions().mode() & 0o7777,
-            owner: file_archive::owner(&found),
-            size: found.len(),
-        })
+        metadata(path)
     }
 
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError> {
@@ -77,6 +66,21 @@ impl Files for Disk {
         names.sort();
         Ok(names)
     }
+}
+
+pub fn metadata(path: &Path) -> Result<Metadata, FileError> {
+    let found = std::fs::metadata(path).map_err(file_error)?;
+    let kind = match (found.is_file(), found.is_dir()) {
+        (true, _) => FileKind::File,
+        (_, true) => FileKind::Folder,
+        (false, false) => FileKind::Other,
+    };
+    Ok(Metadata {
+        kind,
+        mode: found.permissions().mode() & 0o7777,
+        owner: file_archive::owner(&found),
+        size: found.len(),
+    })
 }
 
 fn file_error(error: io::Error) -> FileError {

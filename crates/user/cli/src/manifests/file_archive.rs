@@ -31,25 +31,16 @@ pub enum Form {
 
 /// Returns the tag of the image of some files: `HASH-UID-GID`, with the owner of their top.
 pub(super) fn tag(files: &LocalFiles) -> io::Result<String> {
-    Ok(with_owner(files, &hash(files, Form::Inputs)?, owner(&files.path.metadata()?)).0)
+    Ok(deploy_planner::file_owners::with_owner(
+        files,
+        &hash(files, Form::Inputs)?,
+        owner(&files.path.metadata()?),
+    )
+    .0)
 }
 
-fn hash(files: &LocalFiles, form: Form) -> io::Result<String> {
+pub fn hash(files: &LocalFiles, form: Form) -> io::Result<String> {
     Ok(write(files, form, io::sink())?.0.hex()[..32].to_owned())
-}
-
-/// Returns the tag and the files of an image in which another owner takes the place of the local one.
-pub fn with_owner(files: &LocalFiles, tag: &str, (uid, gid): (u32, u32)) -> (String, LocalFiles) {
-    let hash = tag.split('-').next().unwrap_or_default();
-    (format!("{hash}-{uid}-{gid}"), LocalFiles { owner: Some((uid, gid)), ..files.clone() })
-}
-
-/// Like [`with_owner`], for the owner of a deployed tag. Equal files get that tag. `None` if its owner is unknown.
-pub fn following(files: &LocalFiles, tag: &str, deployed: &str) -> Option<(String, LocalFiles)> {
-    match Vec::from_iter(deployed.split('-'))[..] {
-        [_, uid, gid] => Some(with_owner(files, tag, (uid.parse().ok()?, gid.parse().ok()?))),
-        _ => hash(files, Form::Checkout).ok().filter(|hash| hash == deployed).zip(Some(files.clone())),
-    }
 }
 
 pub fn owner(found: &fs::Metadata) -> (u32, u32) {

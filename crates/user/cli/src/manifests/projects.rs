@@ -197,7 +197,7 @@ impl<'a> Projects<'a> {
     }
 }
 
-pub(super) const FORMAT: &str = "Compose files";
+pub const FORMAT: &str = "Compose files";
 
 /// Whether a text is a Compose file. The output of `wharf get all` also has `services`, but as a list of manifests.
 pub(super) fn is_compose(text: &str) -> bool {

@@ -128,3 +128,8 @@ pub fn warn_of<T: std::fmt::Display>(warnings: &[T]) {
 pub fn shows_colours() -> bool {
     AutoStream::choice(&std::io::stdout()) != anstream::ColorChoice::Never
 }
+
+/// Returns a local path as an argument for the shell.
+pub fn shown(path: &std::path::Path) -> String {
+    deploy_planner::shown(path, &std::env::current_dir().unwrap_or_default())
+}

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
 use client::text::one_line;
+use deploy_planner::Question;
 
 use crate::{
     args::Consent,
@@ -60,4 +61,13 @@ fn prompt(text: &str) {
     if stderr().is_terminal() || directly().is_err() {
         report(text);
     }
+}
+
+/// Fails unless all answers to the questions of a plan let the command go on.
+pub(super) fn ask(questions: Vec<Question>, consent: Consent) -> Result<(), Failure> {
+    questions.into_iter().try_for_each(|question| match question {
+        Question::Danger(danger) => confirm_danger(consent, &danger),
+        Question::Consent { question, .. } if consent.yes || agrees(&question)? => Ok(()),
+        Question::Consent { otherwise, .. } => Err(otherwise.into()),
+    })
 }

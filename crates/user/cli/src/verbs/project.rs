@@ -3,11 +3,10 @@
 //! Docker's words have Docker's meaning here. Where a cluster cannot give them that, the command says so or fails.
 //! Commands that deploy read the files. All others need only the namespace, and use the files for names if there are any.
 
-mod down;
-mod first_up;
-mod move_data;
-mod treatments;
-mod up;
+pub(super) mod down;
+pub(super) mod first_up;
+pub(super) mod move_data;
+pub(super) mod up;
 
 mod attached;
 mod command;
@@ -20,11 +19,10 @@ mod config;
 mod follow;
 mod lists;
 
-mod containers;
+pub(super) mod containers;
 pub mod folder;
 mod leftovers;
-mod local_images;
-mod members;
+pub(super) mod local_images;
 mod mounted;
 
 use std::{collections::BTreeSet, process::ExitCode};
@@ -35,10 +33,11 @@ use client::{
     query::{self, StatusQuery},
     status::ServiceView,
 };
+use deploy_planner::{Messages, Origin, members};
 use model::{Name, Service, ServiceKey, Trigger};
 
 use self::up::Dialect;
-use super::deploy::{apply::origin::Origin, convert, previews};
+use super::deploy::{convert, previews};
 use crate::{
     args::{
         self, ComposeVerb, Global, OptionSource, ProjectFiles,
@@ -49,6 +48,7 @@ use crate::{
     exit::{Code, Failure},
     manifests::{self, projects},
     output::{be_plain, be_quiet, eprint, print},
+    planned,
 };
 
 /// The version of Compose whose commands `wharf compose` has. Scripts compare it with the one that they need.
@@ -235,9 +235,15 @@ impl Project {
     }
 
     fn check_members(&self, named: &[Target], effect: members::Effect) -> Result<(), Failure> {
-        let mut services =
-            self.services.iter().map(|found| &found.service).filter(|service| service.run_of().is_none());
-        services.try_for_each(|service| members::check(&service.key.name, &service.spec, named, effect))
+        let (names, mut messages) =
+            (Vec::from_iter(named.iter().map(|target| &target.service)), Messages::default());
+        for service in
+            self.services.iter().map(|found| &found.service).filter(|service| service.run_of().is_none())
+        {
+            members::check(&service.key.name, &service.spec, &names, effect, &mut messages)?;
+        }
+        planned::tell(messages.first);
+        Ok(())
     }
 
     /// Refuses names that neither the cluster nor the files have.

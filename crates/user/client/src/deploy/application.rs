@@ -28,12 +28,11 @@ pub const ANNOTATION: &str = model::Service::APPLICATION;
 /// The start of names that no user has chosen. The rest is random.
 const GENERATED: &str = "auto-";
 
-/// The options `--prune`, `--application`, `--atomic` and `--refuse-older`.
+/// The options `--prune`, `--application` and `--atomic`.
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
     pub prune: bool,
     pub is_atomic: bool,
-    pub refuses_older: bool,
     pub application: Option<Name>,
     /// The services of inactive Compose profiles, which are not pruned.
     pub inactive: BTreeSet<ObjectKey>,

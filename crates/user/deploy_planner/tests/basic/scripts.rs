@@ -8,7 +8,7 @@ use compose::{Build, Dockerfile};
 use deploy_planner::{
     builds::{self, Facts, Step, Tag, Wanted},
     commits::{self, Relation},
-    removal,
+    removal::selection,
     services::{self, Dialect, Existing, Options, Selection},
     variables,
 };
@@ -135,17 +135,17 @@ fn key(name: &str) -> ServiceKey {
     ServiceKey { namespace: Name::new("shop").unwrap(), name: Name::new(name).unwrap() }
 }
 
-fn deployed(text: &str) -> removal::Deployed {
+fn deployed(text: &str) -> selection::Deployed {
     let parts = Vec::from_iter(text.split('/'));
     let relation = match parts[1] {
-        "known" => removal::Relation::Known,
-        "placeholder" => removal::Relation::Placeholder,
-        "orphan" => removal::Relation::Orphan,
-        "foreign" => removal::Relation::Foreign,
-        run => removal::Relation::RunOf(key(run.strip_prefix("run-of-").unwrap())),
+        "known" => selection::Relation::Known,
+        "placeholder" => selection::Relation::Placeholder,
+        "orphan" => selection::Relation::Orphan,
+        "foreign" => selection::Relation::Foreign,
+        run => selection::Relation::RunOf(key(run.strip_prefix("run-of-").unwrap())),
     };
     let volumes = parts.get(2).map(|name| Name::new(name).unwrap()).into_iter().collect();
-    removal::Deployed {
+    selection::Deployed {
         key: key(parts[0]),
         relation,
         volumes,
@@ -158,7 +158,7 @@ fn removals_are_planned() {
     check("removal", |line| {
         let (command, all) = line.split_once(": ").unwrap();
         let [uploads, data] = ["uploads", "data"].map(|name| Name::new(name).unwrap());
-        let mut request = removal::Request {
+        let mut request = selection::Request {
             selected: [key("web"), key("db")].into(),
             volumes: vec![uploads.clone(), data],
             owns_namespace: true,
@@ -175,7 +175,7 @@ fn removals_are_planned() {
                 _ => panic!("{word:?} is no argument of down"),
             }
         }
-        let plan = removal::plan(&request, &Vec::from_iter(all.split(' ').map(deployed)));
+        let plan = selection::plan(&request, &Vec::from_iter(all.split(' ').map(deployed)));
         let services = plan.services.iter().map(|key| format!("delete service {}", key.name));
         let volumes = plan.volumes.iter().map(|name| format!("delete volume {name}"));
         let orphans = plan.kept_orphans.iter().map(|key| format!("keep orphan {}", key.name));

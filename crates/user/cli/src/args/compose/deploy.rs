@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Args as ClapArgs, ValueEnum, builder::BoolishValueParser};
-use model::{Instruction, Millis};
+use model::{ImagePolicy, Instruction, Millis};
 
 use super::{LogStyle, ProjectFiles, Services, read_service};
 use crate::args::{
@@ -197,6 +197,17 @@ pub enum Pull {
     /// Nodes have to pull an image that they lack, so `never` is the same.
     #[value(aliases = ["never", "build"], help = None)]
     Missing,
+}
+
+impl Pull {
+    /// Returns the policy that replaces those of the files.
+    pub fn policy(self) -> Option<ImagePolicy> {
+        match self {
+            Pull::Policy => None,
+            Pull::Always => Some(ImagePolicy::Always),
+            Pull::Missing => Some(ImagePolicy::Missing),
+        }
+    }
 }
 
 pub fn read_scale(text: &str) -> Result<(Target, u32), String> {

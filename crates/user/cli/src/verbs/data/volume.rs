@@ -21,10 +21,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     output::{transfer, warn_of},
-    verbs::{
-        confirm::{confirm, confirm_deletion, is_asked},
-        deploy::apply::home,
-    },
+    verbs::confirm::{confirm, confirm_deletion, is_asked},
 };
 pub(crate) use copies::{Data, remove_deleted, remove_volume};
 use show::{show_details, show_list};
@@ -126,7 +123,9 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
 /// Warns if the folder of a volume contains its project, which a restore replaces. Returns whether it does.
 pub(super) async fn warn_of_project(client: &mut Client, key: &VolumeKey) -> Result<bool, Failure> {
     let listing = list_again(client, Some(&key.namespace)).await?;
-    let warning = listing.volume(key).and_then(home::restore_warning);
+    let warning = listing
+        .volume(key)
+        .and_then(|found| deploy_planner::folders::restore_warning(&found.volume, &found.node));
     warn_of(warning.as_slice());
     Ok(warning.is_some())
 }

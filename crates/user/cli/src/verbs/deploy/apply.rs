@@ -1,85 +1,71 @@
-//! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`deploy`].
+//! `wharf apply`, and the parts of all deploys that need the cluster or this machine.
+//!
+//! A command loads its files, collects the [`facts`], and gets a plan from [`deploy_planner`]. Start at [`Deploy`].
 
-pub mod checkouts;
-mod commits;
-pub mod deployed;
-mod earlier_routes;
-mod earlier_volumes;
 mod execution;
-pub mod home;
-pub mod local_data;
-mod older_servers;
-pub mod origin;
-pub mod owners;
-mod projects;
-mod running_mounts;
-mod sharing;
+mod steps;
 
+mod commits;
+pub mod facts;
+pub mod git;
+pub mod local;
+
+pub use client::amend::Expected;
 use client::{
     Client,
-    deploy::Deployment,
+    deploy::{Deployment, Ownership},
     text::{lines, one_line},
 };
-pub use client::{
-    amend::Expected,
-    deploy::{ANNOTATION, Ownership},
-};
+use deploy_planner::Options;
 use manifest::Manifests;
-use owo_colors::OwoColorize;
 use proto::v1;
 
+pub use self::steps::{Deploy, Manner};
+use super::release;
 use crate::{
     args::{self, Global, ManifestFiles, Waiting},
     connect::connect,
     exit::{Code, Failure},
     manifests,
-    output::{
-        eprint,
-        plan::{self, Detail},
-        ports, say, warn_of,
-    },
+    output::{eprint, ports, warn_of},
+    verbs::confirm::is_asked,
     wait::WaitTarget,
 };
 
-pub use deployed::Deployed;
-
-pub use projects::{Prepared, deploy, orphan_warning, prepare, preview, start};
-
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
-    let ownership = Ownership {
-        is_atomic: args.atomic,
-        refuses_older: args.refuse_older,
-        ..Ownership::from(&args.manifests)
+    let options = Options {
+        is_dry_run: args.dry_run,
+        is_asked: is_asked(args.consent) && !args.dry_run,
+        atomic: args.atomic,
+        refuse_older: args.refuse_older,
+        ..options(&args.manifests)
     };
-    let output = args.result.reserve(args.dry_run)?;
-    let mut input = manifests::read_named(global, args.manifests).await?;
-    input.output = output;
-    input.consent = args.consent;
-    input.defers_first_pushes = true;
+    let manner = Manner {
+        consent: args.consent,
+        application: args.manifests.application.clone(),
+        waiting: Waiting { wait: args.waiting.wait || args.atomic, ..args.waiting },
+        output: args.result.reserve(args.dry_run)?,
+        ends_with_deploy: true,
+        ..Manner::default()
+    };
+    let input = manifests::read_named(global, args.manifests).await?;
     let client = &mut connect(global).await?;
     if !args.dry_run {
-        return deploy(
-            client,
-            input,
-            &ownership,
-            &Waiting { wait: args.waiting.wait || args.atomic, ..args.waiting },
-        )
-        .await;
+        release::await_deletions(client, &input.manifests, manner.waiting.timeout).await?;
     }
-    dry_run(client, input, &ownership).await
+    Deploy::plan(client, &input, &options, manner).await?.run().await
 }
 
-/// Prints the changes of an apply without making them.
-pub async fn dry_run(
-    client: &mut Client,
-    input: manifests::Input,
-    ownership: &Ownership,
-) -> Result<Code, Failure> {
-    let deployment = preview(client, input, ownership).await?;
-    say(plan::describe(&deployment, Detail::Fields).trim_end());
-    print_warnings(&deployment)?;
-    say("dry run: nothing was changed".dimmed());
-    Ok(Code::Done)
+pub(super) fn options(args: &ManifestFiles) -> Options {
+    Options {
+        pull: args.pull.policy(),
+        build: true,
+        no_build: args.no_build,
+        change_mounts: args.change_mounts,
+        take_over: args.take_over,
+        prune: args.prune,
+        ..Options::default()
+    }
 }
 
 /// Prints the changes and applies them. Returns the targets to wait for. `expected` is the service that the manifests
@@ -113,17 +99,4 @@ pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deploym
     warn_of(&plan.warnings());
     warn_of(warnings);
     Ok(())
-}
-
-impl From<&ManifestFiles> for Ownership {
-    fn from(args: &ManifestFiles) -> Ownership {
-        Ownership { prune: args.prune, application: args.application.clone(), ..Ownership::default() }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
-    /// Returns the changes without applying them.
-    DryRun,
-    Apply,
 }

@@ -1,36 +1,35 @@
 //! `wharf convert`: prints a Compose project as manifests, which have the same result as the project.
 
 use client::text::lines;
-use manifest::{DeclaredValues, Form};
+use deploy_planner::{Input, local_data};
+use manifest::{DeclaredValues, Form, Style};
 use model::{Declaration, Kind, Mode, ServiceDeclaration, ValueSetDeclaration};
 use serde_json::Value as Json;
 
-use super::apply::local_data;
 use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
-    manifests::{self, Input},
-    output::{eprint, print, warn_of},
+    manifests,
+    output::{eprint, print, report, shown, warn_of},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
 pub async fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
-    let mut input = manifests::read_project(global, project, &[]).await?;
-    let obstacles = input.obstacles();
-    input.manifests.warnings.extend(obstacles);
-    manifests::print_warnings(&input);
+    let input = manifests::read_project(global, project, &[]).await?;
+    let obstacles = input.projects.iter().flat_map(|project| &project.obstacles);
+    let warnings = Vec::from_iter(input.manifests.warnings.iter().chain(obstacles).cloned());
+    report(&manifest::render_warnings(&warnings, &Style::COLOURS));
     Ok(input)
 }
 
 pub async fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
-    let mut input = check(global, &args.project).await?;
-    let hides_values = has_stored_variables(&input);
-    for secret in input.manifests.objects.iter_mut().filter(|object| object.kind() == Kind::Secret) {
+    let input = check(global, &args.project).await?;
+    let mut objects = input.manifests.objects.clone();
+    for secret in objects.iter_mut().filter(|object| object.kind() == Kind::Secret) {
         if let Declaration::ValueSet(secret) = secret {
-            secret.values.take_if(|_| hides_values);
+            secret.values.take_if(|_| has_stored_variables(&input));
         }
     }
-    let objects = &input.manifests.objects;
     let documents: Vec<Json> = objects.iter().map(document).collect();
     let text = match &args.format.output {
         Output::Table | Output::Wide | Output::Yaml => {
@@ -97,11 +96,11 @@ fn notes(input: &Input) -> Vec<String> {
     for (image, files) in input.file_images() {
         notes.push(format!(
             "the output lacks the files of {}; `wharf up` pushes them as {image}",
-            local_data::shown(&files.path)
+            shown(&files.path)
         ));
     }
     for project in &input.projects {
-        let folders = project.data_folders.iter().map(|folder| (folder, local_data::shown(&folder.path)));
+        let folders = project.data_folders.iter().map(|folder| (folder, shown(&folder.path)));
         let all: Vec<String> = folders.clone().map(|(_, shown)| shown).collect();
         if !all.is_empty() {
             let all = all.join(", ");

@@ -10,11 +10,12 @@ use client::{
     query::{self, StatusQuery},
     value_sets,
 };
+use deploy_planner::{Facts, Origin};
 use manifest::Manifests;
 use model::{Declaration, Kind, ObjectKey, ServiceKey};
 use proto::v1;
 
-use super::apply::{self, origin::Origin};
+use super::apply::facts;
 use crate::{
     args::{
         self, Global, leading_kind,
@@ -36,12 +37,12 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     let files = subfolders::expand(args.files.clone(), args.subfolders)?;
     let input = manifests::read_for_deletion(global, &files, &args.variables).await?;
     if !input.projects.is_empty() {
-        let deployed = apply::Deployed::read(&mut connect(global).await?, &input.projects).await?;
+        let Facts { deployed, local, .. } = facts::identify(&mut connect(global).await?, &input).await?;
         for project in &input.projects {
-            warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
+            warn_of(&Origin::new(project, &input, &local).check(project, (&deployed, &local), false)?);
         }
     }
-    delete(global, args, input.manifests).await
+    delete(global, args, input.manifests.clone()).await
 }
 
 /// Deletes the objects that the arguments name, and those of the manifests.

@@ -7,12 +7,13 @@ use client::{
     query::{self, StatusQuery},
     wait::{Outcome, rollouts::rollout_result},
 };
+use deploy_planner::{Input, Options};
 
-use super::apply;
+use super::apply::{Deploy, Manner};
 use crate::{
     exit::{Code, Failure},
-    manifests::Input,
     output::progress::Progress,
+    verbs::confirm::is_asked,
     wait::{self, WaitTarget},
 };
 
@@ -24,7 +25,11 @@ pub async fn make_healthy(client: &mut Client, input: &Input) -> Result<Code, Fa
     let mut targets = if input.manifests.objects.is_empty() {
         Vec::new()
     } else {
-        apply::start(client, input.clone()).await?
+        let manner = Manner { handles_signals: true, ..Manner::default() };
+        let options = Options { build: true, is_asked: is_asked(manner.consent), ..Options::default() };
+        let mut deploy = Deploy::plan(client, input, &options, manner).await?;
+        deploy.prepare().await?;
+        deploy.submit().await?
     };
     let known = query::status(client, StatusQuery::all()).await?.services;
     for found in known.iter().filter(|found| !found.service.spec.is_job()) {

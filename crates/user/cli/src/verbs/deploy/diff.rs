@@ -2,7 +2,9 @@
 //!
 //! Differences are not a failure: the exit code is 0, unless `--exit-code` is given.
 
-use super::apply::{self, Ownership};
+use deploy_planner::Options;
+
+use super::apply::{self, Deploy, Manner};
 use crate::{
     args::{self, Global},
     connect::connect,
@@ -17,9 +19,12 @@ use crate::{
 };
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
-    let ownership = Ownership::from(&args.manifests);
+    let options = Options { is_dry_run: true, ..apply::options(&args.manifests) };
+    let manner = Manner { application: args.manifests.application.clone(), ..Manner::default() };
     let input = manifests::read_named(global, args.manifests).await?;
-    let planned = apply::preview(&mut connect(global).await?, input, &ownership).await?;
+    let mut deploy = Deploy::plan(&mut connect(global).await?, &input, &options, manner).await?;
+    deploy.prepare().await?;
+    let planned = deploy.preview().await?;
     let output = &args.format.output;
     let text = if output.is_data() {
         eprint(&plan::notes(&planned));

@@ -11,7 +11,7 @@ mod failovers;
 pub(super) mod maintenance;
 pub(super) mod modify;
 pub(super) mod previews;
-mod release;
+pub(super) mod release;
 pub(super) mod rollout;
 pub(super) mod scale;
 pub(super) mod value_set;

@@ -3,12 +3,13 @@
 use std::{process::ExitCode, time::Instant};
 
 use client::{Client, status::ServiceView};
-use model::ServiceKey;
+use deploy_planner::Input;
+use model::{ServiceKey, Timestamp};
 
 use super::{
-    Mode, containers, follow,
+    containers, follow,
     lifecycle::{Containers, exit_code},
-    up::{Dialect, deploy},
+    up::Dialect,
 };
 use crate::{
     args::{
@@ -17,33 +18,27 @@ use crate::{
         target::Target,
     },
     exit::{Code, Failure},
-    manifests::Input,
     output::{eprint, say},
     signals::Signals,
-    verbs::{deploy::apply::Deployed, inspect::logs},
+    verbs::{deploy::apply::Deploy, inspect::logs},
 };
 
 pub(super) async fn up(
     client: &mut Client,
     global: &Global,
-    mut input: Input,
+    (input, deploy): (&Input, Deploy),
     args: &args::Up,
     dialect: Dialect,
 ) -> Result<ExitCode, Failure> {
-    // The logs and the exit codes of programs that end soon are the result of this command.
-    input.translated_mut().for_each(|(_, service)| service.spec.update.watch = model::Millis::ZERO);
     let selected = Vec::from_iter(input.manifests.services().map(|service| service.key.clone()));
     let watched = watched(args, &selected, &global.namespace);
     let names =
         input.projects.first().filter(|_| dialect == Dialect::Compose).map(|project| project.names.clone());
-    if input.manifests.services().any(|service| service.spec.template.has_hooks()) {
-        eprint("note: the logs lack the output of `post_start` and `pre_stop`\n");
-    }
     let (began, watching) = (Instant::now(), client.clone());
-    let before = Deployed::read(client, &input.projects).await?;
-    let mut exit = std::pin::pin!(first_exit(&watching, &watched, &args.attachment, &before));
+    let mut exit =
+        std::pin::pin!(first_exit(&watching, &watched, &args.attachment, deploy.release.before.now));
     let (code, early_exit) = tokio::select! {
-        code = deploy(client, input, args, dialect, Mode::Apply) => (code?, None),
+        code = deploy.run() => (code?, None),
         exit = &mut exit => (Code::Done, Some(exit?)),
     };
     if !code.is_deployed() || selected.is_empty() {
@@ -126,14 +121,13 @@ async fn first_exit(
     client: &Client,
     selected: &[ServiceKey],
     args: &Attachment,
-    before: &Deployed,
+    since: Timestamp,
 ) -> Result<u8, Failure> {
     if !(args.abort_on_container_exit || args.abort_on_container_failure || args.exit_code_from.is_some()) {
         return std::future::pending().await;
     }
     let is_reason = |container: &containers::Container<'_>| {
-        let is_new =
-            container.ended_at.is_some_and(|at| at > before.now) && container.state != State::Removing;
+        let is_new = container.ended_at.is_some_and(|at| at > since) && container.state != State::Removing;
         // The service whose code is wanted may be waiting for the success of a job.
         let is_condition = args.exit_code_from.is_some() && container.service.service.spec.is_job();
         let needs_failure = args.abort_on_container_failure || is_condition;

@@ -107,6 +107,11 @@ pub fn has_ended(service: &ServiceView) -> bool {
     !is_due && all.iter().all(|container| is_over(container.state))
 }
 
+/// Like [`has_ended`], if a program has run.
+pub fn has_exited(service: &ServiceView) -> bool {
+    has_ended(service) && of(service).iter().any(|container| container.state == State::Exited)
+}
+
 impl Container<'_> {
     /// Returns the name in wharf of its service in the Compose file.
     pub fn member(&self) -> Name {

@@ -9,19 +9,19 @@ use client::{
     volumes,
     wait::Outcome,
 };
-use compose::Translation;
-use deploy_planner::removal::{self, Relation};
-use manifest::Manifests;
-use model::{
-    Declaration, FeatureLevel, Millis, Mode as Kind, Name, Service, ServiceDeclaration,
-    volume_names::is_anonymous,
+use deploy_planner::{
+    Deployed, Messages, Plan,
+    members::Effect,
+    removal::{self, Decision, Step},
+    services::renewable_volumes,
 };
+use manifest::Manifests;
+use model::{Declaration, Millis, Name, Service, ServiceDeclaration};
 use proto::v1;
 
 use super::{
     Mode, Project, containers, leftovers,
     lifecycle::{Containers, Keys, Setback},
-    members::{self, Effect},
 };
 use crate::{
     args::{
@@ -30,236 +30,161 @@ use crate::{
     },
     connect::connect,
     exit::{Code, Failure, OrFail as _},
-    manifests::{self, Dependencies, Input, projects},
+    manifests::{self, projects},
     output::{plan::kept_volume, report, say, warn_of},
+    planned,
     verbs::{
-        confirm::confirm_deletion,
+        confirm,
         data::{
             image::push::name_in_cluster,
             volume::{self, Data},
         },
-        deploy::{
-            apply::{self, Deployed, deployed::is_anonymous_of, origin::Origin},
-            delete,
-        },
+        deploy::{apply::facts, delete},
     },
     wait::{self, WaitTarget},
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// The parts of a project that a command deletes.
-#[derive(Default)]
+/// The place and the state from which a plan deletes.
 struct Removal {
-    services: Keys,
-    /// The configs and secrets of the files.
-    values: Manifests,
-    /// The volumes that `--volumes` deletes, unless services still use them.
-    volumes: Vec<Name>,
-    images: Vec<v1::RemoveImageRequest>,
+    client: Client,
+    namespace: Name,
+    deployed: Deployed,
 }
 
 pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result<Code, Failure> {
-    let has_only_name =
-        projects::given_name(&args.project).is_some() && !projects::has_files(global, &args.project).await;
-    let (mut client, namespace, removal) = match has_only_name {
-        true => {
-            let mut project = Project::open(global, args.project.clone()).await?;
-            let removal = Removal::of_deployed(&mut project, &args).await?;
-            (project.client, project.global.namespace, removal)
+    let (mut removal, plan) = plan(global, &args).await?;
+    let (Decision { questions, steps }, _) = planned::accept(plan)?;
+    if mode == Mode::Apply {
+        confirm::ask(questions, args.consent)?;
+    }
+    for step in steps {
+        match step {
+            step if mode == Mode::DryRun => print(step, &removal.namespace)?,
+            Step::Objects { services, values } => {
+                match removal.delete_objects(global, (&services, values), &args).await? {
+                    Code::Done => {}
+                    code => return Ok(code),
+                }
+            }
+            Step::Volumes(names) => removal.delete_volumes(&names, &args).await?,
+            Step::BuiltImage(image) => {
+                removal.delete_image(name_in_cluster(&removal.namespace, &image)?.to_string(), None).await
+            }
+            Step::PulledImage(image) => {
+                removal.delete_image(image, Some(removal.namespace.to_string())).await
+            }
         }
-        false => {
-            let input = manifests::read_project(global, &args.project, &args.services.named).await?;
-            let (mut client, namespace) = (connect(global).await?, input.namespace.clone());
-            let removal = Removal::of_files(&mut client, input, &args).await?;
-            (client, namespace, removal)
-        }
+    }
+    Ok(Code::Done)
+}
+
+async fn plan(global: &Global, args: &args::Down) -> Result<(Removal, Plan<Decision>), Failure> {
+    let options = |namespace: &Name| removal::Options {
+        named: args.services.named.iter().map(|target| target.key(namespace)).collect(),
+        volumes: args.volumes,
+        remove_orphans: args.remove_orphans,
+        rmi: args.rmi.map(|which| match which {
+            RemovedImages::Local => removal::Images::Local,
+            RemovedImages::All => removal::Images::All,
+        }),
     };
-    let client = &mut client;
-    if mode == Mode::DryRun {
-        removal.services.iter().for_each(|key| say(format_args!("would delete service {key}")));
-        let volumes = removal.volumes.iter().filter(|_| args.volumes);
-        volumes.for_each(|name| {
+    if let Some(name) = projects::given_name(&args.project)
+        && !projects::has_files(global, &args.project).await
+    {
+        let mut project = Project::open(global, args.project.clone()).await?;
+        let namespace = project.global.namespace.clone();
+        let deployed = facts::deployed(&mut project.client, [&namespace].into()).await?;
+        let all = Vec::from_iter(project.services.iter().map(|found| &found.service));
+        let selected =
+            project.select(&args.services.named).iter().map(|found| found.service.key.clone()).collect();
+        let plan = removal::plan_without_files(&name, (&all, selected), &deployed, &options(&namespace));
+        return Ok((Removal { client: project.client, namespace, deployed }, plan));
+    }
+    let input = manifests::read_project(global, &args.project, &args.services.named).await?;
+    let mut client = connect(global).await?;
+    let mut facts = facts::identify(&mut client, &input).await?;
+    if args.rmi.is_some() {
+        facts.level = Some(server_level(&mut client).await?);
+    }
+    let plan = removal::plan(&input, &facts, &options(&input.namespace));
+    Ok((Removal { client, namespace: input.namespace.clone(), deployed: facts.deployed }, plan))
+}
+
+fn print(step: Step, namespace: &Name) -> Result<(), Failure> {
+    match step {
+        Step::Objects { services, .. } => {
+            services.iter().for_each(|key| say(format_args!("would delete service {key}")))
+        }
+        Step::Volumes(names) => names.iter().for_each(|name| {
             say(format_args!("would delete volume {namespace}/{name}, unless it is in use"))
-        });
-        removal.images.iter().for_each(|image| say(format_args!("would delete image {}", image.reference)));
-        return Ok(Code::Done);
-    }
-    let mut objects = removal.values;
-    let deployed = Deployed::of_namespaces(client, [&namespace].into()).await?;
-    let existing = deployed.volumes_in(&namespace).map(|found| &found.volume.key);
-    confirm_deletion(
-        args.consent,
-        "volume",
-        existing.filter(|key| args.volumes && removal.volumes.contains(&key.name)),
-    )?;
-    let declare = |service: &Service| {
-        Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.to_inner()))
-    };
-    objects.objects.extend(removal.services.iter().filter_map(|key| deployed.service(key)).map(declare));
-    let timeout = args.timeout.and_then(Timeout::of_wait).unwrap_or(DEFAULT_TIMEOUT);
-    let (deletion, grace) = (
-        delete::delete(global, args::Delete::of_existing(timeout), objects),
-        args.timeout.and_then(Timeout::of_stop),
-    );
-    let code = stopped_for(deletion, client.clone(), &namespace, &removal.services, grace).await?;
-    if code != Code::Done {
-        return Ok(code);
-    }
-    // An earlier command may have begun the deletion of some.
-    await_deletions(client, &namespace, &removal.services, timeout).await?;
-    leftovers::remove(client, &namespace).await?;
-    if args.now {
-        volume::remove_deleted(client, &namespace, |key| removal.volumes.contains(&key.name)).await?;
-    }
-    let data = if args.now { Data::Delete } else { Data::KeepForADay };
-    for found in volumes::list_again(client, Some(&namespace)).await?.volumes {
-        let key = &found.volume.key;
-        match (args.volumes && removal.volumes.contains(&key.name), found.users().first()) {
-            (true, None) => volume::remove_volume(client, &found, data).await?,
-            (true, Some(user)) => say(format_args!("volume {key} is kept, because service {user} uses it")),
-            (false, None) => say(kept_volume(key)),
-            (false, Some(_)) => {}
+        }),
+        Step::BuiltImage(image) => {
+            say(format_args!("would delete image {}", name_in_cluster(namespace, &image)?))
         }
+        Step::PulledImage(image) => say(format_args!("would delete image {image}")),
     }
-    for request in removal.images {
-        let reference = request.reference.clone();
-        match client.remove_image(request).await {
+    Ok(())
+}
+
+impl Removal {
+    async fn delete_objects(
+        &mut self,
+        global: &Global,
+        (services, mut objects): (&Keys, Vec<Declaration>),
+        args: &args::Down,
+    ) -> Result<Code, Failure> {
+        let Removal { client, namespace, deployed } = self;
+        let declare = |service: &Service| {
+            Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.to_inner()))
+        };
+        objects.extend(services.iter().filter_map(|key| deployed.service(key)).map(declare));
+        let timeout = args.timeout.and_then(Timeout::of_wait).unwrap_or(DEFAULT_TIMEOUT);
+        let deletion = delete::delete(
+            global,
+            args::Delete::of_existing(timeout),
+            Manifests { objects, ..Manifests::default() },
+        );
+        let grace = args.timeout.and_then(Timeout::of_stop);
+        let code = stopped_for(deletion, client.clone(), namespace, services, grace).await?;
+        if code == Code::Done {
+            // An earlier command may have begun the deletion of some.
+            await_deletions(client, namespace, services, timeout).await?;
+            leftovers::remove(client, namespace).await?;
+        }
+        Ok(code)
+    }
+
+    async fn delete_volumes(&mut self, names: &[Name], args: &args::Down) -> Result<(), Failure> {
+        let Removal { client, namespace, .. } = self;
+        if args.now {
+            volume::remove_deleted(client, namespace, |key| names.contains(&key.name)).await?;
+        }
+        let data = if args.now { Data::Delete } else { Data::KeepForADay };
+        for found in volumes::list_again(client, Some(namespace)).await?.volumes {
+            let key = &found.volume.key;
+            match (names.contains(&key.name), found.users().first()) {
+                (true, None) => volume::remove_volume(client, &found, data).await?,
+                (true, Some(user)) => {
+                    say(format_args!("volume {key} is kept, because service {user} uses it"))
+                }
+                (false, None) => say(kept_volume(key)),
+                (false, Some(_)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_image(&mut self, reference: String, pulled_in: Option<String>) {
+        let request =
+            v1::RemoveImageRequest { reference: reference.clone(), node: None, only_unused: true, pulled_in };
+        match self.client.remove_image(request).await {
             Ok(_) => say(format_args!("image {reference} deleted")),
             Err(status) if status.code() == tonic::Code::NotFound => {}
             Err(status) => say(format_args!("image {reference} is kept: {}", status.message())),
         }
     }
-    Ok(code)
-}
-
-impl Removal {
-    async fn of_files(client: &mut Client, mut input: Input, args: &args::Down) -> Result<Removal, Failure> {
-        let deployed = Deployed::read(client, &input.projects).await?;
-        let mut volumes = Vec::new();
-        for project in &input.projects {
-            warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
-            volumes.push(volumes_of(project, &deployed));
-        }
-        let mut named = args.services.named.clone();
-        if !named.is_empty() {
-            for service in input.manifests.services() {
-                members::check(&service.key.name, &service.spec, &named, Effect::Halts)?;
-            }
-            named.iter_mut().for_each(|target| input.resolve_member(target));
-            let keys = named.iter().map(|target| input.declared(target)).collect::<Result<_, _>>()?;
-            let keys = Containers::read(client, [&input.namespace]).await?.order.with_dependents(keys);
-            let declared =
-                keys.into_iter().filter(|key| input.manifests.services().any(|service| service.key == *key));
-            input.select(&Vec::from_iter(declared.map(|key| key.name.into())), Dependencies::Omitted)?;
-        }
-        let mut removal = Removal::default();
-        for (project, volumes) in input.projects.iter().zip(volumes) {
-            let mounted = input.manifests.services().flat_map(|service| service.spec.template.volumes());
-            let request = removal::Request {
-                selected: input.manifests.services().map(|service| service.key.clone()).collect(),
-                volumes_of_named: (!named.is_empty()).then(|| mounted.cloned().collect()),
-                volumes,
-                owns_namespace: project.owns_namespace,
-                remove_orphans: args.remove_orphans,
-            };
-            let plan = removal::plan(&request, &relations(project, &deployed));
-            warn_of(&Vec::from_iter(plan.kept_orphans.iter().map(apply::orphan_warning)));
-            removal.services.extend(plan.services);
-            removal.volumes.extend(plan.volumes);
-        }
-        if let Some(which) = args.rmi {
-            removal.images = images_of(&input, which, server_level(client).await?)?;
-        }
-        // Services that stay may use the configs and secrets of the named ones.
-        input.manifests.objects.retain(|object| object.as_service().is_none() && named.is_empty());
-        Ok(Removal { values: input.manifests, ..removal })
-    }
-
-    /// Finds the services by the origin that their deploys have recorded. Configs and secrets stay.
-    async fn of_deployed(project: &mut Project, args: &args::Down) -> Result<Removal, Failure> {
-        if args.rmi.is_some() {
-            return Err(Failure::new("--rmi needs the files of the project; nothing was deleted")
-                .help("name them with -f"));
-        }
-        project.check_members(&args.services.named, Effect::Halts)?;
-        let name = projects::given_name(&project.files);
-        let named =
-            project.select(&args.services.named).iter().map(|found| found.service.key.clone()).collect();
-        let keys = Containers::read(&mut project.client, [&project.global.namespace])
-            .await?
-            .order
-            .with_dependents(named);
-        let mut removal = Removal::default();
-        for service in
-            project.services.iter().map(|found| &found.service).filter(|service| keys.contains(&service.key))
-        {
-            let Some(origin) = Origin::of(service).filter(|origin| Some(&origin.project) == name.as_ref())
-            else {
-                warn_of(&[format!(
-                    "{} stays, because it is not known to be part of the project",
-                    service.key
-                )]);
-                continue;
-            };
-            let is_own = |volume: &&Name| {
-                is_anonymous(volume) || origin.volumes.iter().any(|own| own == volume.as_str())
-            };
-            removal.volumes.extend(service.spec.template.volumes().into_iter().filter(is_own).cloned());
-            removal.services.insert(service.key.clone());
-        }
-        Ok(removal)
-    }
-}
-
-/// Returns the requests of `--rmi`.
-fn images_of(
-    input: &Input,
-    which: RemovedImages,
-    level: FeatureLevel,
-) -> Result<Vec<v1::RemoveImageRequest>, Failure> {
-    let request =
-        |reference, pulled_in| v1::RemoveImageRequest { reference, node: None, only_unused: true, pulled_in };
-    let mut requests = Vec::new();
-    for (namespace, build) in input.builds() {
-        if which == RemovedImages::All || build.published.is_none() {
-            requests.push(request(name_in_cluster(namespace, &build.image)?.to_string(), None));
-        }
-    }
-    if which == RemovedImages::All && level >= FeatureLevel::COMPOSE_SEMANTICS {
-        requests.extend(
-            input.images().into_iter().map(|image| request(image, Some(input.namespace.to_string()))),
-        );
-    }
-    Ok(requests)
-}
-
-/// Returns the volumes that Compose would delete.
-fn volumes_of(project: &Translation, deployed: &Deployed) -> Vec<Name> {
-    let named = project.named_volumes.iter().filter(|named| !named.is_external).map(|named| &named.volume);
-    let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
-    named.chain(existing.filter(|name| is_anonymous_of(project, name))).cloned().collect()
-}
-
-fn relations(project: &Translation, deployed: &Deployed) -> Vec<removal::Deployed> {
-    let orphans = deployed.orphans(project);
-    let describe = |service @ Service { key, spec, .. }: &Service| {
-        let is_empty = spec.mode == Kind::Replicated && spec.replicas == 0;
-        let relation = match service.run_of() {
-            Some(owner) => Relation::RunOf(owner),
-            None if is_empty && project.inactive.contains(&key.name) => Relation::Placeholder,
-            None if project.knows(key.name.as_str()) => Relation::Known,
-            None if orphans.iter().any(|orphan| orphan.key == *key) => Relation::Orphan,
-            None => Relation::Foreign,
-        };
-        removal::Deployed {
-            key: key.clone(),
-            relation,
-            application: service.annotations.get(apply::ANNOTATION).cloned(),
-            volumes: spec.template.volumes().into_iter().cloned().collect(),
-        }
-    };
-    deployed.services.iter().map(|found| describe(&found.service)).collect()
 }
 
 /// Stops services before their deletion if their order, their time or their hooks matter, because that stops all at once,
@@ -302,11 +227,7 @@ async fn stopped_for<T>(
 }
 
 /// Deletes services, and waits until they are gone.
-pub(super) async fn delete_services(
-    client: &mut Client,
-    namespace: &Name,
-    keys: &Keys,
-) -> Result<(), Failure> {
+pub async fn delete_services(client: &mut Client, namespace: &Name, keys: &Keys) -> Result<(), Failure> {
     if keys.is_empty() {
         return Ok(());
     }
@@ -336,28 +257,17 @@ async fn await_gone(client: &mut Client, keys: Keys, timeout: Duration) -> Resul
     }
 }
 
-/// Returns the anonymous volumes that `up -V` and `rm -v` delete, and says why those of members stay.
-pub(super) fn renewable_volumes(service: &Service) -> Vec<&Name> {
-    let anonymous =
-        Vec::from_iter(service.spec.template.volumes().into_iter().filter(|name| is_anonymous(name)));
-    if service.spec.has_members() && !anonymous.is_empty() {
-        warn_of(&[format!(
-            "{} keeps its anonymous volumes, because its members cannot start without them; `down -v` deletes all its data",
-            service.key
-        )]);
-        return Vec::new();
-    }
-    anonymous
-}
-
-pub(super) async fn delete_with_anonymous_volumes(
+pub async fn delete_with_anonymous_volumes(
     client: &mut Client,
     namespace: &Name,
     keys: &Keys,
 ) -> Result<(), Failure> {
-    let deployed = Deployed::of_namespaces(client, [namespace].into()).await?;
+    let deployed = facts::deployed(client, [namespace].into()).await?;
     let services = keys.iter().filter_map(|key| deployed.service(key));
-    let anonymous = BTreeSet::from_iter(services.flat_map(renewable_volumes));
+    let mut messages = Messages::default();
+    let anonymous =
+        BTreeSet::from_iter(services.flat_map(|service| renewable_volumes(service, &mut messages)));
+    planned::tell(messages.first);
     delete_services(client, namespace, keys).await?;
     for found in volumes::list_again(client, Some(namespace)).await?.volumes {
         if anonymous.contains(&found.volume.key.name) && found.users().is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{display::short_digest, levels::require_level, nodes};
-use deploy_planner::builds::Wanted;
+use deploy_planner::{Declared, Dependencies, Deployed, Input, builds::Wanted};
 use model::{FeatureLevel, PulledImage};
 
 use crate::{
@@ -13,11 +13,11 @@ use crate::{
     },
     connect::connect,
     exit::{Code, Failure},
-    manifests::{self, Dependencies, Input},
+    manifests,
     output::{say, warn_of},
     verbs::{
         data::image::{self, build},
-        deploy::apply::Deployed,
+        deploy::apply::facts,
     },
 };
 
@@ -27,13 +27,9 @@ async fn read(
     services: &Services,
     dependencies: Dependencies,
 ) -> Result<Input, Failure> {
-    let mut named = services.named.clone();
-    let mut input = manifests::read_project(global, files, &named).await?;
-    if !named.is_empty() {
-        named.iter_mut().for_each(|target| input.resolve_member(target));
-        input.select(&named, dependencies)?;
-    }
-    Ok(input)
+    let whole = manifests::read_project(global, files, &services.named).await?;
+    let named = Vec::from_iter(services.named.iter().map(|target| whole.owner(target.key(&whole.namespace))));
+    Ok(whole.only(&named, dependencies)?)
 }
 
 pub(super) async fn pull(
@@ -56,7 +52,7 @@ pub(super) async fn pull(
             None => sources.remove(&build.image),
         };
     }
-    let deployed = Deployed::read(client, &input.projects).await?;
+    let deployed = facts::deployed(client, [&input.namespace].into()).await?;
     let present =
         Vec::from_iter(deployed.services.iter().flat_map(|found| found.service.spec.template.images()));
     sources.retain(|name, _| {
@@ -85,8 +81,9 @@ pub(super) async fn build(
     files: &ProjectFiles,
     args: grammar::Build,
 ) -> Result<Code, Failure> {
-    let mut input =
+    let input =
         read(global, files, &args.services, Dependencies::included_if(args.with_dependencies)).await?;
+    let mut declared = Declared::clone(&input);
     let values = super::command::values(global, files, &args.build_arg).await?;
     let flags = [("--no-cache", args.no_cache), ("--pull", args.pull)];
     let mut options =
@@ -94,7 +91,7 @@ pub(super) async fn build(
     for (option, value) in [("ssh", &args.ssh), ("builder", &args.builder), ("memory", &args.memory)] {
         options.extend(value.as_ref().map(|value| format!("--{option}={value}")));
     }
-    for build in input.builds_mut() {
+    for build in declared.builds_mut() {
         // Scripts go on to use a named image on this machine.
         build.is_reused &= build.published.is_none();
         build.args.extend(values.iter().cloned());
@@ -104,10 +101,10 @@ pub(super) async fn build(
         say("no service has an image to build");
         return Ok(Code::Done);
     }
-    input.wanted_builds = Wanted::Tagged;
     let (client, nothing) = (&mut connect(global).await?, Deployed::default());
-    let plan = build::BuildPlan::of(client, &input, &nothing, &Default::default()).await?;
-    build::interruptible(plan.execute(client, &mut input, &nothing)).await?;
+    let request = build::Request { wanted: Wanted::Tagged, ..Default::default() };
+    let plan = build::BuildPlan::of(client, (&declared, &nothing), &Default::default(), request).await?;
+    build::interruptible(plan.execute(client, &mut declared, &nothing)).await?;
     if args.push { publish(&input, Err).await } else { Ok(Code::Done) }
 }
 

@@ -5,12 +5,13 @@ mod edits;
 
 use std::time::Duration;
 
+use deploy_planner::members::Effect;
 pub use deploy_planner::order::Keys;
 use model::Operation;
 
 use self::containers::SIGKILL;
 pub use self::containers::{Containers, Setback};
-use super::{Project, members::Effect, mounted::Changes};
+use super::{Project, mounted::Changes};
 use crate::{
     args::{
         Waiting,

@@ -12,6 +12,7 @@ use client::{
     text::lines,
     volumes,
 };
+use deploy_planner::Origin;
 use model::{ContainerObserved, Port, Timestamp};
 use serde_json::{Value as Json, json};
 
@@ -32,7 +33,7 @@ use crate::{
         records::Format,
         tables::{self, Width},
     },
-    verbs::{self, deploy::apply::origin::Origin, inspect::top},
+    verbs::{self, inspect::top},
 };
 
 pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, Failure> {

@@ -24,7 +24,7 @@ struct LocalImage {
 }
 
 /// Warns if Docker on this host has another image than the services under one of these names.
-pub(super) async fn warn_of_others(
+pub async fn warn_of_others(
     client: &mut Client,
     namespace: &Name,
     names: &BTreeSet<String>,

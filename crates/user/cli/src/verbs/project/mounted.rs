@@ -12,6 +12,7 @@ use client::{
     deploy::{Deployment, Ownership},
     text::shell_word,
 };
+use deploy_planner::{Declared, Dependencies, Input, Local, file_owners};
 use model::{Mount, MountedValues, ReplicaTemplate, Service, ServiceKey, Slot};
 use proto::v1;
 
@@ -19,9 +20,9 @@ use super::Project;
 use crate::{
     args::target::Target,
     exit::{Failure, OrFail as _},
-    manifests::{self, Dependencies, Input},
-    output::warn_of,
-    verbs::{containers::cp::Container, data::volume::files, deploy::apply::local_data::shown},
+    manifests,
+    output::{shown, warn_of},
+    verbs::{containers::cp::Container, data::volume::files, deploy::apply::local},
 };
 
 /// Warns about mounts whose local files have changed since the deploy. Refuses a command that names such a file, because
@@ -36,10 +37,8 @@ pub(super) async fn check_exec(
     };
     let key = target.key(&project.global.namespace);
     let named = [Target::from(key.name.clone())];
-    let Some(mut input) = translate(project, [&*running], &named).await else { return Ok(()) };
-    if input.select(&named, Dependencies::Omitted).is_err() {
-        return Ok(());
-    }
+    let whole = translate(project, [&*running], &named).await;
+    let Some(input) = whole.and_then(|whole| only(&whole, &key)) else { return Ok(()) };
     let changed = changed_targets(&mut project.client, &input, &running).await.unwrap_or_default();
     for (mount, source) in sources(&input, &key) {
         let is_sent = running.mounts().any(|own| own.target() == mount && own.has_files());
@@ -80,12 +79,9 @@ impl Changes {
             return changes;
         };
         for Service { key, spec, .. } in &services {
-            let mut input = whole.clone();
-            if files_of(&whole, key).next().is_none()
-                || input.select(&[key.name.clone().into()], Dependencies::Omitted).is_err()
-            {
+            let Some(input) = only(&whole, key).filter(|_| files_of(&whole, key).next().is_some()) else {
                 continue;
-            }
+            };
             let Some(changed) = changed_targets(&mut project.client, &input, &spec.template).await else {
                 changes.unknown.push(key.clone());
                 continue;
@@ -169,6 +165,15 @@ async fn translate<'a>(
     manifests::translate_if_valid(&project.global, &project.files, named).await
 }
 
+fn only(whole: &Input, key: &ServiceKey) -> Option<Input> {
+    whole
+        .only(
+            &[ServiceKey { namespace: whole.namespace.clone(), name: key.name.clone() }],
+            Dependencies::Omitted,
+        )
+        .ok()
+}
+
 fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {
     let (name, local) = (&key.name, shown(local));
     let copy = format!("wharf compose cp {} {}", shell_word(&local), shell_word(&format!("{name}:{path}")));
@@ -180,7 +185,7 @@ fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {
 
 /// Says where the files stay that a command may write to a folder of the project. With its words, only for the
 /// folders in which they name a new file.
-pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: Option<&[String]>) {
+pub(super) fn note_outputs(input: &Declared, key: &ServiceKey, command: Option<&[String]>) {
     let own = input.manifests.services().filter(|service| service.key == *key);
     let mounts = Vec::from_iter(own.flat_map(|service| service.spec.template.mounts()));
     for (target, source) in sources(input, key) {
@@ -200,14 +205,14 @@ pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: Option<&[St
 }
 
 /// Iterates over the targets of a service's mounts of the project, each with its local path.
-fn sources<'a>(input: &'a Input, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
+fn sources<'a>(input: &'a Declared, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
     let all = input.projects.iter().flat_map(|project| &project.sources);
     all.filter(|((service, _), _)| *service == key.name)
         .map(|((_, target), source)| (target.as_str(), source.path.as_path()))
 }
 
 /// Like [`sources`], with the files of `configs` and `secrets`.
-fn files_of<'a>(input: &'a Input, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
+fn files_of<'a>(input: &'a Declared, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
     let all = input.projects.iter().flat_map(|project| &project.defined_files);
     let own = all.filter(|((service, _), _)| *service == key.name);
     sources(input, key).chain(own.map(|((_, target), path)| (target.as_str(), path.as_path())))
@@ -233,17 +238,17 @@ async fn changed_targets(
     input: &Input,
     running: &ReplicaTemplate,
 ) -> Option<Vec<String>> {
-    let mut input = input.clone();
-    crate::verbs::deploy::apply::owners::keep(&mut input, |_| Some(running));
-    let mut manifests = input.manifests.clone();
+    let mut declared = Declared::clone(input);
+    let local = Local { earlier_tags: local::earlier_tags(input, [running].into_iter()), ..Local::default() };
+    file_owners::keep(&mut declared, &local, |_| Some(running));
+    let assumed = Vec::from_iter(declared.images());
+    let mut manifests = declared.manifests;
     for service in manifests.objects.iter_mut().filter_map(model::Declaration::as_service_mut) {
         // Only the files matter, so no registry has to be asked, and no dependency has to exist.
         service.spec.image_policy = model::ImagePolicy::Keep;
         (service.spec.depends_on, service.spec.depends_on_start, service.spec.depends_on_optional) =
             Default::default();
     }
-    let images = input.manifests.services().flat_map(|service| service.spec.template.images());
-    let assumed = Vec::from_iter(images.map(|image| image.reference.clone()));
     let planned = Deployment::plan(client, manifests, &Ownership::default(), None, &assumed).await.ok()?;
     let specs = planned.plan.declared_services().filter_map(|service| service.resolved.as_ref());
     let is_changed = |new: &&Mount| {

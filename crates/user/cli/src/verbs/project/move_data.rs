@@ -6,7 +6,7 @@
 mod edits;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     io::Write as _,
     os::unix::fs::MetadataExt as _,
@@ -19,79 +19,27 @@ use client::{
     display::size,
     volumes::{self, VolumeView},
 };
-use compose::Translation;
-use deploy_planner::home::Choice;
-use model::{ServiceKey, Volume, VolumeKey, volume_names::of_host_path};
+use deploy_planner::{Deployed, Facts, Input, Move, folders, home::Choice, order::Keys};
+use model::{Name, Volume, VolumeKey, volume_names::of_host_path};
 
-use super::{Mode, down, up};
+use super::down;
 use crate::{
     exit::{Code, Failure, OrFail as _},
-    manifests::Input,
-    output::{say, warn_of},
+    output::{say, shown},
     signals::with_cleanup,
-    verbs::{
-        confirm::agrees,
-        data::volume::{Data, files, remove_volume},
-        deploy::apply::{Deployed, Ownership, home, local_data::shown},
-    },
+    verbs::data::volume::{Data, files, remove_volume},
 };
 
-struct Move<'a> {
-    from: &'a VolumeView,
-    /// Without links.
-    to: PathBuf,
-    /// The name of the only file in the volume that is wanted, if `to` is a file.
-    file: Option<PathBuf>,
-}
-
-pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> Result<(), Failure> {
-    let deployed = Deployed::read(client, &input.projects).await?;
-    let project = input.projects.first().filter(|project| !project.own_folders.is_empty()).cloned();
-    let project = project.ok_or_else(|| {
-        Failure::new("--move-data needs a project with `x-wharf: {folders: host}` and relative mounts")
-    })?;
-    let moves = plan(client, &project, &deployed, input.may_take_over).await?;
-    if moves.is_empty() {
-        return Ok(());
-    }
-    input.moved_volumes = moves.iter().map(|one| one.from.volume.key.name.clone()).collect();
-    let services = deployed.services.iter().map(|found| &found.service);
-    let users =
-        services.filter(|it| input.moved_volumes.iter().any(|name| it.spec.template.mounts_volume(name)));
-    let users: BTreeSet<ServiceKey> = users.map(|service| service.key.clone()).collect();
-    if let Some(other) = users.iter().find(|user| !project.declares(user)) {
-        return Err(Failure::new(format!(
-            "{other} uses the data too, but would not be deployed again; nothing was changed"
-        ))
-        .help(format!("select its profile, or run `wharf delete {other}` first")));
-    }
-    let mut edited = Vec::new();
-    for one in &moves {
-        edited.extend(edits::find(client, one).await?);
-    }
-    warn_of(&Vec::from_iter(
-        edited.iter().map(|path| format!("the move takes back the local version of {}", shown(path))),
-    ));
-    if mode == Mode::DryRun {
-        for key in &users {
-            say(format_args!("would delete service {key} with its history, and create it after the move"));
-        }
-        for one in &moves {
-            say(format_args!("would put volume {} into {}", one.from.volume.key, shown(&one.to)));
-        }
-        return Ok(());
-    }
-    if !(edited.is_empty() || input.consent.yes || agrees("Use the files of the volumes instead?")?) {
-        return Err(Failure::new("local edits are not in the volumes; nothing was changed")
-            .help("add --yes, and then copy the edited files back from their earlier place, whose name gets `.before-N`"));
-    }
-    up::rehearse(client, input, &Ownership::default()).await?;
+pub async fn run(client: &mut Client, namespace: &Name, moves: &[Move], users: &Keys) -> Result<(), Failure> {
     let work = async {
         // Their earlier revisions go too, which would start with new and empty volumes.
-        down::delete_services(client, &project.namespace, &users).await?;
-        for one in &moves {
-            one.execute(client).await?;
-            remove_volume(client, one.from, Data::KeepForADay).await?;
+        down::delete_services(client, namespace, users).await?;
+        let listing = volumes::list_again(client, Some(namespace)).await?;
+        for one in moves {
+            execute(client, one).await?;
+            if let Some(found) = listing.volume(&one.from) {
+                remove_volume(client, found, Data::KeepForADay).await?;
+            }
         }
         Ok::<(), Failure>(())
     };
@@ -105,13 +53,18 @@ pub(super) async fn run(client: &mut Client, input: &mut Input, mode: Mode) -> R
 }
 
 /// Returns the moves, outer folders first, unless one of them is known to fail.
-async fn plan<'a>(
+pub async fn examine(
     client: &mut Client,
-    project: &'a Translation,
-    deployed: &'a Deployed,
+    input: &Input,
+    facts: &Facts,
     takes_over: bool,
-) -> Result<Vec<Move<'a>>, Failure> {
-    let choice = home::choose(client, project, deployed, takes_over).await?;
+) -> Result<Vec<Move>, Failure> {
+    let project =
+        input.projects.first().filter(|project| !project.own_folders.is_empty()).ok_or_else(|| {
+            Failure::new("--move-data needs a project with `x-wharf: {folders: host}` and relative mounts")
+        })?;
+    let deployed = &facts.deployed;
+    let choice = folders::choose(project, (facts, deployed), takes_over)?;
     let (Choice::New(home) | Choice::Here(home), true) = (choice, rustix::process::geteuid().is_root())
     else {
         return Err(Failure::new(
@@ -119,24 +72,14 @@ async fn plan<'a>(
         )
         .help("with --take-over, the folder of any host becomes that of the project"));
     };
-    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let earlier = home::earlier_volumes(project, deployed).map(|(own, from)| Move {
-        from,
-        to: real(&own.path),
-        file: own.path.file_name().filter(|_| from.volume.key.name == own.file_volume).map(PathBuf::from),
-    });
-    let converted =
-        home::volumes_at(project, deployed, &home).filter(|(_, from)| !from.volume.is_host_folder());
-    let mut moves = Vec::from_iter(earlier.chain(converted.map(|(to, from)| Move {
-        from,
-        to: real(to.as_ref()),
-        file: None,
-    })));
+    let mut moves = folders::moves(project, deployed, &home);
+    for Move { to, .. } in &mut moves {
+        *to = to.canonicalize().unwrap_or_else(|_| to.clone());
+    }
     moves.sort_by(|one, other| one.to.cmp(&other.to));
     let mut used = volumes::list_again(client, None).await?.volumes;
     used.retain(|found| found.volume.is_host_folder() && found.node == home.node.as_str());
-    for Move { from, to, .. } in &moves {
-        let key = &from.volume.key;
+    for Move { from: key, to, .. } in &moves {
         refuse_used(key, to, &used)?;
         let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
         if home.folder.starts_with(to)
@@ -152,12 +95,15 @@ async fn plan<'a>(
         }
         files::await_readable(client, key).await?;
     }
-    check_host(&moves)?;
+    check_host(&moves, deployed)?;
+    for one in &mut moves {
+        one.edited = edits::find(client, one).await?;
+    }
     Ok(moves)
 }
 
 /// Refuses the moves if the host lacks GNU tar, or the space for the volumes whose size is known.
-fn check_host(moves: &[Move<'_>]) -> Result<(), Failure> {
+fn check_host(moves: &[Move], deployed: &Deployed) -> Result<(), Failure> {
     let has_tar = || {
         let version = Command::new("tar").arg("--version").output();
         version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("GNU tar"))
@@ -171,7 +117,12 @@ fn check_host(moves: &[Move<'_>]) -> Result<(), Failure> {
     for Move { from, to, .. } in moves {
         let folder = to.ancestors().skip(1).find(|folder| folder.exists()).unwrap_or(to);
         let needed = needed_bytes.entry(folder.metadata().or_cannot("read", folder)?.dev()).or_default();
-        *needed += from.used_bytes.unwrap_or(0);
+        *needed += deployed
+            .volumes
+            .iter()
+            .find(|found| found.volume.key == *from)
+            .and_then(|found| found.used_bytes)
+            .unwrap_or(0);
         let disk = rustix::fs::statvfs(folder).map_err(std::io::Error::from).or_cannot("read", folder)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // File systems without a fixed size report no blocks.
@@ -200,40 +151,34 @@ fn refuse_used(from: &VolumeKey, to: &Path, used: &[VolumeView]) -> Result<(), F
         .help(format!("delete those services; then `wharf volume rm {from}` chooses the folder, and `wharf volume rm {key}` the volume")))
 }
 
-impl Move<'_> {
-    async fn execute(&self, client: &mut Client) -> Result<(), Failure> {
-        let (key, to) = (&self.from.volume.key, &self.to);
-        let parent = to.parent().unwrap_or(to);
-        fs::create_dir_all(parent).or_cannot("create", parent)?;
-        let name = format!(".wharf-move-{}.{}", key.namespace, key.name);
-        // A command that was killed has left its draft.
-        if parent.join(&name).exists() {
-            fs::remove_dir_all(parent.join(&name)).or_cannot("write", parent)?;
-        }
-        let draft = tempfile::Builder::new()
-            .prefix(&name)
-            .rand_bytes(0)
-            .tempdir_in(parent)
-            .or_cannot("write", parent)?;
-        let unpacked = draft.path().join("files");
-        fs::create_dir(&unpacked).or_cannot("write", parent)?;
-        unpack(client, key, &unpacked).await?;
-        if to.symlink_metadata().is_ok() && fs::remove_dir(to).is_err() {
-            let mut names = (1..).map(|number| PathBuf::from(format!("{}.before-{number}", to.display())));
-            let kept = names.find(|name| name.symlink_metadata().is_err()).unwrap_or_default();
-            fs::rename(to, &kept).or_cannot("rename", to)?;
-            say(format_args!(
-                "the earlier {} is now {}; keep it out of commits and builds",
-                shown(to),
-                shown(&kept)
-            ));
-        }
-        fs::rename(self.file.as_ref().map_or(unpacked.clone(), |name| unpacked.join(name)), to)
-            .or_cannot("write", to)?;
-        rustix::fs::sync();
-        say(format_args!("{} has the data of volume {key}", shown(to)));
-        Ok(())
+async fn execute(client: &mut Client, Move { from: key, to, file, .. }: &Move) -> Result<(), Failure> {
+    let parent = to.parent().unwrap_or(to);
+    fs::create_dir_all(parent).or_cannot("create", parent)?;
+    let name = format!(".wharf-move-{}.{}", key.namespace, key.name);
+    // A command that was killed has left its draft.
+    if parent.join(&name).exists() {
+        fs::remove_dir_all(parent.join(&name)).or_cannot("write", parent)?;
     }
+    let draft =
+        tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent).or_cannot("write", parent)?;
+    let unpacked = draft.path().join("files");
+    fs::create_dir(&unpacked).or_cannot("write", parent)?;
+    unpack(client, key, &unpacked).await?;
+    if to.symlink_metadata().is_ok() && fs::remove_dir(to).is_err() {
+        let mut names = (1..).map(|number| PathBuf::from(format!("{}.before-{number}", to.display())));
+        let kept = names.find(|name| name.symlink_metadata().is_err()).unwrap_or_default();
+        fs::rename(to, &kept).or_cannot("rename", to)?;
+        say(format_args!(
+            "the earlier {} is now {}; keep it out of commits and builds",
+            shown(to),
+            shown(&kept)
+        ));
+    }
+    fs::rename(file.as_ref().map_or(unpacked.clone(), |name| unpacked.join(name)), to)
+        .or_cannot("write", to)?;
+    rustix::fs::sync();
+    say(format_args!("{} has the data of volume {key}", shown(to)));
+    Ok(())
 }
 
 /// Uses the tar of the host, which restores all kinds of files with their owners and attributes.

@@ -12,10 +12,9 @@ use std::{
 
 use client::{
     Client,
-    deploy::Ownership,
     levels::{server_level, unsupported},
 };
-use deploy_planner::builds::Wanted;
+use deploy_planner::{Declared, Dependencies, Input, Options, Purpose, services::required_health};
 use model::{
     ContainerSpec, Declaration, EnvValue, FeatureLevel, JobSpec, Mode as Kind, Mount, Name, SecretBytes,
     Service, ServiceDeclaration, ServiceKey, ServiceSpec, TextPart, TextTemplate, Trigger, ValueRef,
@@ -25,11 +24,10 @@ use proto::v1;
 use tokio::time::timeout;
 
 use super::{
-    Mode, command,
+    command,
     leftovers::{self, COPY_FOR},
     lifecycle::{Containers, Setback},
-    mounted,
-    up::{self, Dialect},
+    mounted, up,
 };
 use crate::{
     args::{
@@ -39,14 +37,15 @@ use crate::{
     },
     connect::connect,
     exit::{Failure, OrFail as _},
-    manifests::{self, Dependencies, Input},
+    manifests,
     output::{be_quiet, print, report, warn_of},
     verbs::{
+        confirm::is_asked,
         containers::{
             exec, job,
             run::{self, Attached, Source, binds::Bind},
         },
-        deploy::apply,
+        deploy::apply::{Deploy, Manner},
     },
 };
 
@@ -62,10 +61,8 @@ pub(super) async fn run(
     be_quiet();
     let target = args.service().map_err(Failure::new)?;
     exec::check_terminal(args.streams.tty && args.streams.interactive && !args.streams.detach)?;
-    let mut input = manifests::read_project(global, &files, std::slice::from_ref(&target)).await?;
-    input.consent = args.consent;
+    let input = manifests::read_project(global, &files, std::slice::from_ref(&target)).await?;
     let key = own_key(&input, &target)?;
-    input.pull(args.pull);
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;
     let mut settings = command::settings(global, &files, args.process.clone()).await?;
     settings.env.splice(0..0, variables_of_files(&args.env_from_file)?);
@@ -93,33 +90,27 @@ pub(super) async fn run(
         .await;
     }
     leftovers::remove(client, &key.namespace).await?;
-    deploy_dependencies(client, input.clone(), &key, &args).await?;
+    deploy_dependencies(client, &input, &key, &args).await?;
 
-    input.select(std::slice::from_ref(&target), Dependencies::Omitted)?;
-    input.wanted_builds = if args.build { Wanted::All } else { Wanted::Missing };
-    for (_, service) in input.translated_mut() {
-        let spec = &mut service.spec;
-        (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
-    }
-    let apply::Prepared { ownership, warnings, .. } =
-        apply::prepare(client, &mut input, &Ownership::default()).await?;
-    warn_of(&warnings);
-    if args.remove_orphans {
-        let deployed = apply::Deployed::read(client, &input.projects).await?;
-        let orphans = input.projects.iter().flat_map(|project| deployed.orphans(project));
-        super::down::delete_services(
-            client,
-            &key.namespace,
-            &orphans.map(|orphan| orphan.key.clone()).collect(),
-        )
-        .await?;
-    }
-    mounted::note_outputs(&input, &key, None);
-    let mut job = job_of(&input, &key, &args)?;
-    job.annotations
-        .extend(ownership.origins.get(&key).map(|origin| (Volume::ORIGIN.to_owned(), origin.clone())));
+    let options = Options {
+        purpose: Purpose::Run,
+        is_asked: is_asked(args.consent),
+        pull: args.pull.policy(),
+        build: args.build,
+        prune: args.remove_orphans,
+        ..Options::default()
+    };
+    let own = input.only(std::slice::from_ref(&key), Dependencies::Omitted)?;
+    let mut deploy =
+        Deploy::plan(client, &own, &options, Manner { consent: args.consent, ..Manner::default() }).await?;
+    deploy.prepare().await?;
+    warn_of(&deploy.warnings);
+    let (declared, origin) = (&deploy.release.declared, deploy.release.origins.get(&key));
+    mounted::note_outputs(declared, &key, None);
+    let mut job = job_of(declared, &key, &args)?;
+    job.annotations.extend(origin.map(|origin| (Volume::ORIGIN.to_owned(), origin.clone())));
     mount(&mut job, volumes, &binds)?;
-    let mut declarations = copy_values(&input, &mut job);
+    let mut declarations = copy_values(declared, &mut job);
     if args.streams.detach {
         if let Some(bind) = binds.first() {
             return Err(Failure::new(format!(
@@ -151,52 +142,46 @@ pub(super) async fn run(
 }
 
 fn own_key(input: &Input, target: &Target) -> Result<ServiceKey, Failure> {
-    let mut owner = target.clone();
-    input.resolve_member(&mut owner);
-    let (name, owner) = (&target.service, &owner.service);
+    let key = input.owner(target.key(&input.namespace));
+    let (name, owner) = (&target.service, &key.name);
     if name != owner {
         return Err(Failure::new(format!(
             "{name} is part of {owner}, whose network a new container cannot join"
         ))
         .help(format!("use `wharf compose exec {name}`")));
     }
-    input.declared(target)
+    input.require(&key)?;
+    Ok(key)
 }
 
 /// Deploys the services that one depends on as `compose up` would, and waits for their conditions.
 async fn deploy_dependencies(
     client: &mut Client,
-    mut input: Input,
+    input: &Input,
     key: &ServiceKey,
     args: &grammar::Run,
 ) -> Result<(), Failure> {
-    let Some(spec) =
-        input.manifests.services().find(|service| service.key == *key).map(|service| service.spec.clone())
-    else {
-        return Ok(());
-    };
-    let named = Vec::from_iter(spec.depends_on.iter().filter(|_| !args.no_deps).cloned().map(Target::from));
-    if named.is_empty() {
-        return Ok(());
-    }
-    input.select(&named, Dependencies::Included)?;
+    let spec = input.service(key).map(|service| &service.spec);
+    let Some(spec) = spec.filter(|spec| !spec.depends_on.is_empty() && !args.no_deps) else { return Ok(()) };
+    let named = Vec::from_iter(spec.depends_on.iter().cloned().map(Target::from));
+    let keys = Vec::from_iter(named.iter().map(|target| target.key(&key.namespace)));
+    let needed = input.only(&keys, Dependencies::Included)?;
     let mut up = args::Up { services: Services { named }, ..Default::default() };
-    up.creation.build = args.build;
+    (up.creation.build, up.creation.pull, up.creation.consent) = (args.build, args.pull, args.consent);
     let failed = || Failure::new(format!("the services that {key} depends on did not start"));
     let is_required = spec.depends_on.iter().any(|name| !spec.depends_on_optional.contains(name));
-    if !up::deploy(client, input, &up, Dialect::Compose, Mode::Apply).await?.is_deployed() && is_required {
+    if !up::deploy(client, &needed, &up).await?.is_deployed() && is_required {
         return Err(failed());
     }
-    let awaited = up::required_health(key, &spec);
+    let awaited = required_health(key, spec);
     let mut containers = Containers::read(client, [&key.namespace]).await?;
     Setback::reported(containers.await_health(awaited.collect()).await)?.map_or(Ok(()), |_| Err(failed()))
 }
 
 /// Returns the job for a command of a service.
-fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<ServiceDeclaration, Failure> {
-    let service = input.manifests.services().find(|service| service.key == *key);
+fn job_of(declared: &Declared, key: &ServiceKey, args: &grammar::Run) -> Result<ServiceDeclaration, Failure> {
     let ServiceDeclaration { spec, labels, built, folder_node, .. } =
-        service.ok_or_else(|| Failure::new(format!("{key} is not declared")))?;
+        declared.service(key).ok_or_else(|| Failure::new(format!("{key} is not declared")))?;
     if args.service_ports && spec.template.ports.iter().any(|port| port.publish.is_some()) {
         return Err(Failure::new(format!(
             "a single command cannot have the ports of {key}, because they are published on all nodes"
@@ -293,8 +278,8 @@ fn command_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Ve
 }
 
 /// Lets the job use copies of the configs and secrets of the files, so that running services keep their values.
-fn copy_values(input: &Input, job: &mut ServiceDeclaration) -> Vec<Declaration> {
-    let sets = input.manifests.objects.iter().filter_map(|object| match object {
+fn copy_values(declared: &Declared, job: &mut ServiceDeclaration) -> Vec<Declaration> {
+    let sets = declared.manifests.objects.iter().filter_map(|object| match object {
         Declaration::ValueSet(set) => set.values.is_some().then_some(set),
         Declaration::Service(_) | Declaration::Namespace(_) => None,
     });

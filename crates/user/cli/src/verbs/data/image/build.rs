@@ -7,11 +7,17 @@ use std::{path::Path, sync::Arc};
 
 use client::Client;
 use compose::Build;
-use deploy_planner::builds::{Step, Wanted, may_reuse, needless_restart};
+use deploy_planner::{
+    Declared, Deployed,
+    builds::{Step, Wanted, may_reuse, needless_restart},
+};
 use model::Digest;
 use owo_colors::OwoColorize;
 
-pub use super::{build_plan::BuildPlan, files::push_all as push_files};
+pub use super::{
+    build_plan::{BuildPlan, Request},
+    files::push_all as push_files,
+};
 use super::{
     build_plan::{Planned, find_build},
     builder::{Builder, BuiltImage, tagged},
@@ -23,10 +29,8 @@ use super::{
 };
 use crate::{
     exit::{Code, Failure, OrFail as _},
-    manifests::Input,
     output::{is_quiet, say},
     signals,
-    verbs::deploy::apply::Deployed,
 };
 
 /// Runs builds until Ctrl-C or SIGTERM.
@@ -54,14 +58,14 @@ impl BuildPlan {
     pub async fn execute(
         mut self,
         client: &Client,
-        input: &mut Input,
+        declared: &mut Declared,
         deployed: &Deployed,
     ) -> Result<Built, Failure> {
-        let mut result = Built { warnings: std::mem::take(&mut self.warnings), ..Built::default() };
+        let mut result = Built::default();
         for Planned { namespace, build, step, .. } in &self.builds {
             match step {
                 Step::Build => check_context(build)?,
-                Step::Reuse(digest) => input.use_built(namespace, &build.image, digest),
+                Step::Reuse(digest) => declared.use_built(namespace, &build.image, digest),
                 Step::Keep => {}
             }
         }
@@ -77,8 +81,8 @@ impl BuildPlan {
                 match built.iter().find(|(earlier, ..)| has_same_result(&earlier.build, &planned.build)) {
                     Some((_, manifest, of_faster_job)) => (manifest.clone(), of_faster_job.clone()),
                     None => (
-                        self.build(client, &store, planned, input, &mut result.first_pushes).await?,
-                        built_meanwhile(client, planned, input.wanted_builds).await?,
+                        self.build(client, &store, planned, &mut result.first_pushes).await?,
+                        built_meanwhile(client, planned, self.request.wanted).await?,
                     ),
                 };
             built.push((planned, manifest, of_faster_job));
@@ -91,7 +95,7 @@ impl BuildPlan {
                 Some(digest) => digest,
                 None => push(&client.images(), &store, &name, manifest, Some(inputs)).await?,
             };
-            input.use_built(namespace, &build.image, &digest);
+            declared.use_built(namespace, &build.image, &digest);
             let mut running = deployed.services.iter().map(|found| &found.service.spec.template);
             result
                 .warnings
@@ -106,7 +110,6 @@ impl BuildPlan {
         client: &Client,
         store: &Arc<Store>,
         Planned { namespace, build, .. }: &Planned,
-        input: &Input,
         first_pushes: &mut Vec<FirstPush>,
     ) -> Result<Vec<u8>, Failure> {
         let (builder, name) = (self.builder(build).await?, name_in_cluster(namespace, &build.image)?);
@@ -117,9 +120,9 @@ impl BuildPlan {
         let others = same.flat_map(|other| &other.published).filter(|name| **name != tagged(&build.image));
         let mut with_tags = build.clone();
         with_tags.options.extend(others.map(|name| format!("--tag={name}")));
-        with_tags.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
+        with_tags.options.extend((self.request.is_quiet && !is_quiet()).then(|| "--quiet".to_owned()));
         let image = builder.build(&with_tags, own.path()).await?;
-        let way = Way::of(builder, build, &image, input.defers_first_pushes);
+        let way = Way::of(builder, build, &image, self.request.defers_first_pushes);
         let partial = match &way {
             Way::Known(manifest) => {
                 has_parts(&client.images(), &name, manifest).await.then(|| manifest.clone())

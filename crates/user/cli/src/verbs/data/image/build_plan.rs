@@ -10,7 +10,10 @@ use client::{
     text::lines,
 };
 use compose::{Build, Translation};
-use deploy_planner::builds::{self, Facts, Step, Tag};
+use deploy_planner::{
+    Declared, Deployed,
+    builds::{self, Facts, Step, Tag, Wanted},
+};
 use model::{ContainerFiles, Digest, FeatureLevel, Millis, Name, PushedName};
 use proto::v1;
 use tokio::sync::OnceCell;
@@ -22,16 +25,23 @@ use super::{
 };
 use crate::{
     exit::{Failure, OrFail as _},
-    manifests::Input,
     output::eprint,
-    verbs::deploy::apply::Deployed,
 };
 
 /// The architecture for which a builder on this machine builds by default.
 const OWN_ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
+#[derive(Clone, Copy, Default)]
+pub struct Request {
+    pub wanted: Wanted,
+    pub is_quiet: bool,
+    /// Whether the caller does slow work for later deploys at its end.
+    pub defers_first_pushes: bool,
+}
+
 #[derive(Default)]
 pub struct BuildPlan {
+    pub(super) request: Request,
     pub(super) builds: Vec<Planned>,
     pub(super) builder: OnceCell<Builder>,
     pub warnings: Vec<String>,
@@ -48,22 +58,22 @@ pub(super) struct Planned {
 }
 
 impl BuildPlan {
-    /// Plans the builds of the input, and prints the notes. `missing` are the images that the cluster lacks.
+    /// Plans the builds, and prints the notes. `missing` are the images that the cluster lacks.
     pub async fn of(
         client: &mut Client,
-        input: &Input,
-        deployed: &Deployed,
+        (declared, deployed): (&Declared, &Deployed),
         missing: &BTreeSet<String>,
+        request: Request,
     ) -> Result<BuildPlan, Failure> {
-        let mut plan = BuildPlan::default();
-        if input.builds().next().is_none() {
+        let mut plan = BuildPlan { request, ..BuildPlan::default() };
+        if declared.builds().next().is_none() {
             return Ok(plan);
         }
         nodes::wait_until_known(client).await?;
         let nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
         let of_nodes = Vec::from_iter(nodes.iter().map(|it| it.node.info.platform.architecture()));
         let knows_inputs = server_level(client).await? >= FeatureLevel::STORED_RELEASES;
-        for project in &input.projects {
+        for project in &declared.projects {
             for mut build in project.builds.iter().cloned() {
                 build.options.extend(platform_option(&build.options, OWN_ARCHITECTURE, &of_nodes));
                 let tag = if missing.contains(&build.image) { Tag::Missing } else { Tag::UnknownInputs };
@@ -95,7 +105,7 @@ impl BuildPlan {
         }
         let decided = builds::plan(
             &Vec::from_iter(plan.builds.iter().map(|it| (&it.build, &it.facts))),
-            input.wanted_builds,
+            request.wanted,
         );
         plan.builds.iter_mut().zip(decided.steps).for_each(|(planned, step)| planned.step = step);
         eprint(&lines(decided.notes.iter().map(|note| format!("note: {note}"))));
@@ -161,7 +171,7 @@ impl BuildPlan {
 
     /// Gives the services of a dry run the images that the builds are expected to have. That of changed sources has a
     /// digest of zeros.
-    pub fn assume(&self, input: &mut Input) {
+    pub fn assume(&self, declared: &mut Declared) {
         for Planned { namespace, build: build @ Build { image, .. }, facts, step, .. } in &self.builds {
             let (digest, note) = match (step, &facts.same, facts.tag) {
                 (Step::Keep, ..) => continue,
@@ -177,7 +187,7 @@ impl BuildPlan {
                 }
                 (Step::Build, None, _) => (None, Some("so changed sources are not shown")),
             };
-            digest.inspect(|digest| input.use_built(namespace, image, digest));
+            digest.inspect(|digest| declared.use_built(namespace, image, digest));
             eprint(&lines(note.map(|note| format!("note: only an apply builds {image}, {note}"))));
         }
     }

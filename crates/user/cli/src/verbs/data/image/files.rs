@@ -8,6 +8,7 @@ use std::{
 
 use client::{Client, nodes};
 use compose::LocalFiles;
+use deploy_planner::Declared;
 use model::Digest;
 use serde_json::{Value as Json, json};
 
@@ -17,14 +18,11 @@ use super::{
 };
 use crate::{
     exit::{Failure, OrFail as _},
-    manifests::{
-        Input,
-        file_archive::{self, Form},
-    },
+    manifests::file_archive::{self, Form},
 };
 
-pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
-    let mut missing = input.file_images();
+pub async fn push_all(client: &Client, namespace: &model::Name, declared: &Declared) -> Result<(), Failure> {
+    let mut missing = declared.file_images();
     if missing.is_empty() {
         return Ok(());
     }
@@ -32,7 +30,7 @@ pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
     let known = super::listed(&mut client.clone()).await?;
     missing.retain(|(reference, _)| known.iter().all(|image| image.reference != **reference));
     for (reference, files) in missing {
-        let name = name_in_cluster(&input.namespace, reference)?;
+        let name = name_in_cluster(namespace, reference)?;
         let store = Store::create("wharf-files-")?;
         let layout = store.path().join("layout");
         tokio::task::block_in_place(|| write_layout(files, &layout)).or_cannot("pack", &files.path)?;

@@ -1,21 +1,25 @@
 //! Submits a planned release, watches it, and prunes. Start at [`execute`].
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use client::{
     Client,
-    deploy::{Deployment, Plan},
+    deploy::{Deployment, Ownership, Plan},
 };
-use model::{ObjectKey, ReleaseOptions, ReleaseState, ServiceKey};
+use manifest::Manifests;
+use model::{Name, ObjectKey, ReleaseOptions, ReleaseState, ServiceKey};
 use proto::v1::Reason;
 
-use super::{Ownership, commits::Head, print_warnings};
+use super::{commits::Head, print_warnings};
 use crate::{
     args::{Output, Waiting},
     exit::{Code, Failure},
     output::{
         plan::{self, Detail},
-        report, say,
+        report, say, warn_of,
     },
     verbs::deploy::{previews, release},
     wait::{self, WaitTarget},
@@ -162,5 +166,28 @@ fn pruned_by_leader(release: model::Release) -> Option<Vec<ObjectKey>> {
     match release.state {
         ReleaseState::Succeeded => Some(atomic.pruned().filter(|_| release.remark.is_none()).collect()),
         _ => (!release.is_over()).then(Vec::new),
+    }
+}
+
+/// Warns of each copy that a replica has written to before it got a volume with `onWrite`. The deploy is over, so a failed
+/// request is ignored: `wharf status` names the same copies.
+pub(super) async fn warn_of_split_writes(client: &mut Client, declared: &Manifests) {
+    let mut on_write: BTreeMap<&Name, Vec<&Name>> = BTreeMap::new();
+    for service in declared.services() {
+        for name in service.spec.template.on_write_volumes() {
+            on_write.entry(&service.key.namespace).or_default().push(name);
+        }
+    }
+    for (namespace, names) in on_write {
+        let listing = client::volumes::list_again(client, Some(namespace)).await.unwrap_or_default();
+        for copy in
+            listing.unknown.iter().filter(|copy| !copy.is_partial && names.contains(&&copy.volume.name))
+        {
+            let (volume, node) = (&copy.volume, &copy.node);
+            warn_of(&[format!(
+                "volume {volume} lacks what a replica has written to its own copy on node {node}; \
+                 `wharf volume describe {volume}` shows where these files are"
+            )]);
+        }
     }
 }

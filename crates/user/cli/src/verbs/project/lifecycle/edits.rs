@@ -18,12 +18,8 @@ use crate::{
     output::{eprint, report},
     verbs::{
         confirm::{agrees, is_asked},
-        deploy::apply::home,
-        project::{
-            Mode, Project,
-            mounted::Changes,
-            up::{self, Dialect},
-        },
+        deploy::apply::facts,
+        project::{Project, mounted::Changes, up},
     },
 };
 
@@ -45,8 +41,9 @@ pub(super) async fn deploy_if_wanted(
         // Invalid files and refusals must not pass for an absence of changes.
         let input = manifests::read_project(&project.global, &project.files, verb.targets()).await?;
         changed.extend(changes.unknown);
-        if changed.is_empty() {
-            home::note_if_elsewhere(&mut project.client, &input.projects).await?;
+        if changed.is_empty() && input.projects.iter().any(|own| !own.own_folders.is_empty()) {
+            let facts = facts::collect(&mut project.client, &input, &Default::default()).await?;
+            crate::planned::tell(deploy_planner::folders::note_if_elsewhere(&input, &facts)?.first);
         }
     } else {
         changes.warn();
@@ -76,7 +73,7 @@ pub(super) async fn deploy_if_wanted(
     // The programs start again even if the deploy finds no difference.
     args.creation.force_recreate = true;
     let input = up::read(&project.global, &mut args).await?;
-    Ok((changed, up::deploy(&mut project.client, input, &args, Dialect::Compose, Mode::Apply).await?))
+    Ok((changed, up::deploy(&mut project.client, &input, &args).await?))
 }
 
 /// Prints the conflicts of containers that were only created `before`, and have got their files with this start. The

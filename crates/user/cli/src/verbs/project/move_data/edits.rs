@@ -4,13 +4,13 @@ use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt as _, path::PathB
 
 use client::Client;
 use compose::LocalFiles;
+use deploy_planner::Move;
 
-use super::Move;
 use crate::{
     exit::{Failure, OrFail as _},
     verbs::{
         data::volume::files::{self, Files, Source},
-        deploy::apply::checkouts,
+        deploy::apply::git,
     },
 };
 
@@ -18,13 +18,13 @@ use crate::{
 const MAX_COMPARED_BYTES: u64 = 1 << 20;
 
 /// Returns the local files that differ from the volume, and are newer or tracked by Git.
-pub(super) async fn find(client: &mut Client, one: &Move<'_>) -> Result<Vec<PathBuf>, Failure> {
-    let volume = || Files(&one.from.volume.key, Source::Present);
+pub(super) async fn find(client: &mut Client, one: &Move) -> Result<Vec<PathBuf>, Failure> {
+    let volume = || Files(&one.from, Source::Present);
     let local_path = |path: &str| match &one.file {
         Some(name) => (name.as_os_str() == path).then(|| one.to.clone()),
         None => Some(one.to.join(path)),
     };
-    let mut tracked = BTreeSet::from_iter(checkouts::list(&one.to, &["--cached"]).unwrap_or_default());
+    let mut tracked = BTreeSet::from_iter(git::list(&one.to, &["--cached"]).unwrap_or_default());
     let (mut edited, mut folders) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = folders.pop() {
         for file in files::entries(client, volume(), &folder).await? {

@@ -4,21 +4,18 @@
 //! for such a reason would start empty, and look healthy. So a service keeps its volume if a folder becomes read-only,
 //! and all other changes that take files away are refused, unless the file names a volume for their place.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
-use client::{Client, deploy::ServiceChange, text::one_line, value_sets};
 use compose::{LocalSource, Translation, is_folder_volume};
 use model::{
-    Creation, ImageVolumes, Mount, MountedValues, Name, Replication, Service, ServiceDeclaration,
-    ServiceSpec, ValueSetKey, image_volumes::is_expendable, volume_names::is_anonymous,
+    Creation, ImageVolumes, Mount, MountedValues, Name, ReplicaTemplate, Replication, Service,
+    ServiceDeclaration, ServiceSpec, ValueSetKey, image_volumes::is_expendable, volume_names::is_anonymous,
 };
 
-use super::{
-    deployed::Deployed,
-    local_data::shown,
-    origin::{self, Origin},
-};
-use crate::{exit::Failure, manifests::Input};
+use crate::{Declared, Deployed, Local, Origin, Refusal, is_content};
 
 /// Descriptions of the mounts that would not get the files that they had.
 #[derive(Default)]
@@ -27,35 +24,75 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
 }
 
-pub(super) fn refuse(losses: &[String]) -> Result<(), Failure> {
+pub(super) fn refuse(losses: &[String]) -> Result<(), Refusal> {
     if losses.is_empty() {
         return Ok(());
     }
-    let failure =
-        Failure::new("services would start without the files that they have; no service was changed");
-    Err(losses.iter().map(|loss| one_line(loss)).fold(failure, Failure::because).help(
+    let refusal =
+        Refusal::new("services would start without the files that they have; no service was changed");
+    Err(losses.iter().fold(refusal, Refusal::because).help(
         "undo the change of the mounts or folders; or add --change-mounts, which deletes no volume. To take data \
          along, use `wharf volume backup` and `wharf volume restore` before",
     ))
 }
 
-/// Changes the services of the input so that they keep their volumes, and compares their other mounts.
-pub(super) async fn protect(
-    client: &mut Client,
-    input: &mut Input,
-    deployed: &Deployed,
-    findings: &mut Findings,
-) -> Result<(), Failure> {
-    let keeps_volumes = !input.may_change_mounts;
-    for (project, service) in input.translated_mut().filter(|_| keeps_volumes) {
+/// Iterates over the deployed mounts for which the selected services have a local path, each with that path.
+fn earlier_mounts<'a>(
+    declared: &'a Declared,
+    deployed: &'a Deployed,
+) -> impl Iterator<Item = (&'a Service, &'a Mount, &'a Path)> {
+    let running =
+        declared.translated().filter_map(|(project, new)| Some((project, deployed.service(&new.key)?)));
+    running.flat_map(|(project, before)| {
+        let mounts = before.spec.template.mounts();
+        mounts.filter_map(move |old| {
+            Some((before, old, source(project, &before.key.name, old)?.path.as_path()))
+        })
+    })
+}
+
+/// Iterates over the deployed configs and secrets that have the files of a local path, each with that path.
+pub fn mounted_sets<'a>(
+    declared: &'a Declared,
+    deployed: &'a Deployed,
+) -> impl Iterator<Item = (ValueSetKey, &'a Path)> {
+    earlier_mounts(declared, deployed).filter_map(|(before, old, path)| Some((set_of(before, old)?, path)))
+}
+
+/// Returns the paths of this machine about which a plan needs to know.
+pub fn examined_paths(declared: &Declared, deployed: &Deployed) -> BTreeSet<PathBuf> {
+    let mut all = BTreeSet::new();
+    for project in &declared.projects {
+        all.extend(project.sources.values().map(|source| source.path.clone()));
+        all.extend(project.own_folders.iter().map(|own| own.path.clone()));
+        all.extend(project.file_images.values().map(|files| files.path.clone()));
+        let origins = project.services().filter_map(|service| Origin::of(deployed.service(&service.key)?));
+        all.extend(origins.flat_map(|origin| origin.untracked).map(|path| project.directory.join(path)));
+    }
+    for (_, old, path) in earlier_mounts(declared, deployed) {
+        all.extend(
+            old.checkout().into_iter().flat_map(|earlier| &earlier.untracked).map(|inner| path.join(inner)),
+        );
+    }
+    all
+}
+
+/// Changes the services so that they keep their volumes. Returns a warning for each.
+pub(super) fn keep(declared: &mut Declared, deployed: &Deployed) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (project, service) in declared.translated_mut() {
         if let Some(before) = deployed.service(&service.key) {
-            findings.warnings.extend(keep_volumes(project, service, &before.spec));
+            warnings.extend(keep_volumes(project, service, &before.spec));
         }
     }
-    for service in input.manifests.services() {
-        let project = input.projects.iter().find(|project| project.declares(&service.key));
-        let Some((project, before)) = project.zip(deployed.service(&service.key)) else { continue };
-        let change = Change { project, deployed, service, before };
+    warnings
+}
+
+/// Compares the mounts of the services with those that they have.
+pub(super) fn compare(declared: &Declared, deployed: &Deployed, local: &Local, findings: &mut Findings) {
+    for (project, service) in declared.translated() {
+        let Some(before) = deployed.service(&service.key) else { continue };
+        let change = Change { project, deployed, local, service, before };
         for container in before.spec.template.containers() {
             for old in &container.mounts {
                 let new = counterparts(&service.spec, &container.name, old);
@@ -66,7 +103,7 @@ pub(super) async fn protect(
                             .iter()
                             .find(|other| container.project_files_for(other) == Some(old));
                         let is_in_volume = volume.is_some_and(|volume| !volume.is_unwritten());
-                        let loss = change.lost_files(client, old, is_in_volume, &new).await?;
+                        let loss = change.lost_files(old, is_in_volume, &new);
                         let unwritten = volume.filter(|_| !is_in_volume);
                         findings.losses.extend(loss.or_else(|| change.left_behind(unwritten?, new.first()?)));
                     }
@@ -75,7 +112,6 @@ pub(super) async fn protect(
             }
         }
     }
-    Ok(())
 }
 
 /// Returns the mounts at the same target: a volume before its files. The container may have been renamed.
@@ -128,6 +164,7 @@ fn keep_volumes(
 struct Change<'a> {
     project: &'a Translation,
     deployed: &'a Deployed,
+    local: &'a Local,
     service: &'a ServiceDeclaration,
     before: &'a Service,
 }
@@ -204,50 +241,39 @@ impl Change<'_> {
     }
 
     /// Describes the files of an earlier deploy that this checkout lacks, unless somebody seems to have deleted them.
-    async fn lost_files(
-        &self,
-        client: &mut Client,
-        old: &Mount,
-        is_in_volume: bool,
-        new: &[&Mount],
-    ) -> Result<Option<String>, Failure> {
+    fn lost_files(&self, old: &Mount, is_in_volume: bool, new: &[&Mount]) -> Option<String> {
         let (key, target) = (&self.service.key, old.target());
-        let Some(source) = source(self.project, &key.name, old) else { return Ok(None) };
+        let source = source(self.project, &key.name, old)?;
         let files = new.iter().find(|it| it.has_files());
         // A volume keeps the files of a folder that is missing.
         let stay = source.is_blank || files.is_none();
         if is_in_volume && stay || files.is_none() && source.is_chosen {
-            return Ok(None);
+            return None;
         }
-        let mut had = match self.set_of(old) {
-            Some(set) => value_sets::find(client, &set)
-                .await?
-                .into_iter()
-                .flat_map(|it| it.status.sizes.into_keys())
-                .collect(),
-            None => BTreeSet::from([String::new()]),
-        };
-        had.retain(|path| origin::is_content(path));
-        let local = shown(&source.path);
+        let had_content = set_of(self.before, old).is_none_or(|set| {
+            self.deployed.value_keys.get(&set).into_iter().flatten().any(|path| is_content(path))
+        });
+        let local = self.local.shown(&source.path);
         let reason = match files {
-            _ if had.is_empty() => None,
+            _ if !had_content => None,
             None => Some(format!("a volume without them, because {local} is not sent")),
             Some(_) if source.is_blank => {
                 Some(format!("an empty folder, because {local} is missing or empty on this host"))
             }
             Some(_) if Origin::of(self.before).is_some_and(|it| it.is_in(&self.project.directory)) => None,
             Some(_) => {
-                let missing = had.iter().filter(|path| !path.is_empty() && !source.path.join(path).exists());
-                let args: Vec<&str> =
-                    ["check-ignore", "--"].into_iter().chain(missing.map(String::as_str)).collect();
-                let ignored = origin::git(&source.path, &args).map(|paths| paths.replace('\n', ", "));
-                let is_lost = |path: PathBuf| path.starts_with(&source.path) && !path.exists();
+                let ignored =
+                    self.local.source(self.project, &source.path).map(|it| it.ignored_absent.join(", "));
+                let is_lost =
+                    |path: PathBuf| path.starts_with(&source.path) && self.local.kind(&path).is_none();
                 let mut untracked = Origin::of(self.before).unwrap_or_default().untracked.into_iter();
-                let lost = ignored.or(untracked.find(|path| is_lost(self.project.directory.join(path))));
+                let lost = ignored
+                    .filter(|paths| !paths.is_empty())
+                    .or(untracked.find(|path| is_lost(self.project.directory.join(path))));
                 lost.map(|paths| format!("{local} without {paths}, which Git does not track"))
             }
         };
-        Ok(reason.map(|reason| format!("{key} has files at {target}, and would get {reason}")))
+        reason.map(|reason| format!("{key} has files at {target}, and would get {reason}"))
     }
 
     /// Describes untracked files of another checkout that this one lacks. No volume keeps them while they are unwritten.
@@ -255,27 +281,29 @@ impl Change<'_> {
         let (key, target) = (&self.service.key, old.target());
         let (earlier, own) = (old.checkout()?, new.checkout()?);
         let folder = &source(self.project, &key.name, old)?.path;
-        let missing =
-            earlier.untracked.iter().find(|path| earlier.id != own.id && !folder.join(path).exists())?;
-        let local = shown(folder);
+        let is_missing = |path: &&String| self.local.kind(&folder.join(path)).is_none();
+        let missing = earlier.untracked.iter().filter(|_| earlier.id != own.id).find(is_missing)?;
+        let local = self.local.shown(folder);
         Some(format!(
             "{key} has files at {target}, and would get {local} without {missing}, which Git does not track"
         ))
     }
-
-    fn set_of(&self, mount: &Mount) -> Option<ValueSetKey> {
-        let Mount::Values { source: MountedValues::Set(used), .. } = mount else { return None };
-        Some(used.set(&self.project.namespace))
-    }
 }
 
-/// Describes the anonymous volumes that a planned spec lacks. Only the plan shows the `VOLUME` paths of its images.
-pub(super) fn dropped_image_volumes(change: &ServiceChange) -> Vec<String> {
-    let keeps = change.declared.as_ref().is_some_and(|it| it.spec.image_volumes == ImageVolumes::Keep);
-    let planned = change.resolved.as_ref().filter(|_| keeps);
-    let Some(((_, running), planned)) = change.before().zip(planned) else { return Vec::new() };
+fn set_of(service: &Service, mount: &Mount) -> Option<ValueSetKey> {
+    let Mount::Values { source: MountedValues::Set(used), .. } = mount else { return None };
+    Some(used.set(&service.key.namespace))
+}
+
+/// Describes the anonymous volumes that a resolved spec lacks. Only the servers know the `VOLUME` paths of its images.
+pub(super) fn dropped_image_volumes(
+    declared: &ServiceDeclaration,
+    running: &ReplicaTemplate,
+    planned: &ServiceSpec,
+) -> Vec<String> {
     let is_dropped = |old: &&Mount| {
-        old.volume().is_some_and(is_anonymous)
+        declared.spec.image_volumes == ImageVolumes::Keep
+            && old.volume().is_some_and(is_anonymous)
             && !is_expendable(old.target())
             && planned.template.mounts().all(|new| {
                 new.target() != old.target()
@@ -283,7 +311,7 @@ pub(super) fn dropped_image_volumes(change: &ServiceChange) -> Vec<String> {
             })
     };
     let loss =
-        |old| format!("{} has {} at {}, and would get no mount", change.key, describe(old), old.target());
+        |old| format!("{} has {} at {}, and would get no mount", declared.key, describe(old), old.target());
     running.mounts().filter(is_dropped).map(loss).collect()
 }
 

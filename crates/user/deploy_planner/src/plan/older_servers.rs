@@ -2,16 +2,19 @@
 
 use std::{collections::BTreeSet, mem::take};
 
-use client::{Error, levels::unsupported};
+use compose::FileKind;
 use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
 
-use super::deployed::Deployed;
-use crate::manifests::Input;
+use crate::{Declared, Deployed, Local, Refusal};
 
 /// Returns the warning for users.
-pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<String, Error> {
-    let earlier = used_sets(input);
-    for (project, service) in input.translated_mut() {
+pub(super) fn omit_settings(
+    declared: &mut Declared,
+    deployed: &Deployed,
+    local: &Local,
+) -> Result<String, Refusal> {
+    let earlier = used_sets(declared);
+    for (project, service) in declared.translated_mut() {
         let (spec, name, before) = (&mut service.spec, &service.key.name, deployed.service(&service.key));
         spec.image_volumes = ImageVolumes::Discard;
         spec.networks.clear();
@@ -38,14 +41,17 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
                 .retain(|mount| !is_pair(mount) || mount.has_files() == gets_files(mount.target()));
             container.restart = None;
             let is_folder = |target: &str| {
-                project.sources.get(&(name.clone(), target.to_owned())).is_some_and(|it| it.path.is_dir())
+                project
+                    .sources
+                    .get(&(name.clone(), target.to_owned()))
+                    .is_some_and(|it| local.kind(&it.path) == Some(FileKind::Folder))
             };
             let needs_both =
                 |it: &Mount| before.is_none() && whole.is_copied_into_volume(it) && is_folder(it.target());
             if let Some(mount) =
                 container.mounts.iter().find(|it| matches!(it, Mount::Image { .. }) || needs_both(it))
             {
-                return Err(unsupported(&format!(
+                return Err(Refusal::unsupported(format!(
                     "the large or writable files of {name} at {}",
                     mount.target()
                 )));
@@ -66,18 +72,17 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
             }
         }
     }
-    let unused = &earlier - &used_sets(input);
-    input.manifests.objects.retain(|object| !unused.contains(&object.key()));
+    let unused = &earlier - &used_sets(declared);
+    declared.manifests.objects.retain(|object| !unused.contains(&object.key()));
     let warning = "the servers are of an earlier version, which loses the files in the VOLUME paths of images, \
         does not keep services with their folders of hosts, and mounts the files of the project read-only; upgrade them";
     Ok(warning.to_owned())
 }
 
 /// Removes the settings that need feature level 23. Returns warnings about those that the files have asked for.
-pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
+pub(super) fn omit_container_settings(declared: &mut Declared, buildable: &BTreeSet<String>) -> Vec<String> {
     let mut warnings = Vec::new();
-    let buildable = input.buildable.clone();
-    for (_, service) in input.translated_mut() {
+    for (_, service) in declared.translated_mut() {
         let spec = &mut service.spec;
         if spec.image_policy == ImagePolicy::Missing {
             let is_built = spec.template.images().any(|image| buildable.contains(&image.reference));
@@ -111,8 +116,8 @@ pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
     warnings
 }
 
-fn used_sets(input: &Input) -> BTreeSet<ObjectKey> {
-    let services = input.manifests.services();
+fn used_sets(declared: &Declared) -> BTreeSet<ObjectKey> {
+    let services = declared.manifests.services();
     services
         .flat_map(|it| it.spec.template.value_refs().map(|used| used.set(&it.key.namespace)))
         .map(ObjectKey::ValueSet)

@@ -2,25 +2,23 @@
 
 use std::net::Ipv4Addr;
 
-use client::{Error, levels::unsupported};
 use compose::{HASHES_SUFFIX, Translation, USERS_SUFFIX};
 use model::{AddressRange, FeatureLevel, Name, Route};
 
-use super::Deployed;
-use crate::manifests::Input;
+use crate::{Declared, Deployed, Facts, Refusal};
 
-/// Returns warnings. `level` is that of the servers.
+/// Returns warnings.
 pub(super) fn adapt(
-    input: &mut Input,
+    declared: &mut Declared,
     deployed: &Deployed,
-    level: FeatureLevel,
-) -> Result<Vec<String>, Error> {
-    let (is_older, mut warnings) = (level < FeatureLevel::COMPOSE_SEMANTICS, Vec::new());
-    for (project, service) in input.translated_mut() {
+    facts: &Facts,
+) -> Result<Vec<String>, Refusal> {
+    let (is_older, mut warnings) = (facts.lacks(FeatureLevel::COMPOSE_SEMANTICS), Vec::new());
+    for (project, service) in declared.translated_mut() {
         let key = &service.key;
         let present = deployed.service(key).map_or(&[][..], |service| &service.spec.routes);
         check_lost_hosts(project, present)?;
-        let declared = service.spec.routes.clone();
+        let written = service.spec.routes.clone();
         for route in &mut service.spec.routes {
             // The passwords that a user has set can differ from the hashes, which may be those of former colleagues.
             let is_kept = |users: &Name| {
@@ -35,13 +33,13 @@ pub(super) fn adapt(
                 ));
                 route.basic_auth = Some(users);
             }
-            if is_older && !route.suits_older_versions(&declared) {
-                return Err(unsupported(&format!("the rule of the route {}", route.name())));
+            if is_older && !route.suits_older_versions(&written) {
+                return Err(Refusal::unsupported(format!("the rule of the route {}", route.name())));
             } else if is_older && *route != route.for_older_versions() {
                 if route.closed {
                     // No client has this address.
                     route.allow_from = vec![AddressRange::of_one(Ipv4Addr::BROADCAST.into())];
-                    route.port = declared.iter().find_map(|other| other.port.clone());
+                    route.port = written.iter().find_map(|other| other.port.clone());
                 }
                 *route = route.for_older_versions();
                 warnings.push(format!(
@@ -57,7 +55,7 @@ pub(super) fn adapt(
 }
 
 /// Refuses to take a site off the web that the labels still name.
-fn check_lost_hosts(project: &Translation, present: &[Route]) -> Result<(), Error> {
+fn check_lost_hosts(project: &Translation, present: &[Route]) -> Result<(), Refusal> {
     let is_lost = |earlier: &&Route| {
         project.closed_hosts.contains(&earlier.host)
             && project
@@ -66,8 +64,10 @@ fn check_lost_hosts(project: &Translation, present: &[Route]) -> Result<(), Erro
                 .all(|route| route.host != earlier.host)
     };
     present.iter().find(is_lost).map_or(Ok(()), |Route { host, .. }| {
-        Err(Error::new(format!("{host} would lose its routes, although labels name it; nothing was changed"))
-            .help("correct its routers as the warnings say, or remove them"))
+        Err(Refusal::new(format!(
+            "{host} would lose its routes, although labels name it; nothing was changed"
+        ))
+        .help("correct its routers as the warnings say, or remove them"))
     })
 }
 

@@ -3,22 +3,18 @@
 //! There is no spec to compare with, but the name of a volume tells the folder that it was made for. The cluster does
 //! not know which volume was used last, so the one that was created last counts as the one with the data.
 
-use client::volumes::VolumeView;
 use compose::Translation;
 use model::{Mount, ServiceDeclaration};
 
-use super::{
-    deployed::Deployed,
-    running_mounts::{Findings, describe},
-};
-use crate::manifests::Input;
+use super::running_mounts::{Findings, describe};
+use crate::{Declared, Deployed, DeployedVolume};
 
 /// Finds the new mounts whose data may be in another volume. It is only a warning if they get the newest one.
-pub(super) fn find(input: &Input, deployed: &Deployed) -> Findings {
+pub(super) fn find(declared: &Declared, deployed: &Deployed) -> Findings {
     let mut findings = Findings::default();
-    for project in &input.projects {
-        let volumes: Vec<VolumeView> = deployed.volumes_in(&project.namespace).cloned().collect();
-        for service in input.manifests.services().filter(|it| it.key.namespace == project.namespace) {
+    for project in &declared.projects {
+        let volumes: Vec<DeployedVolume> = deployed.volumes_in(&project.namespace).cloned().collect();
+        for service in declared.manifests.services().filter(|it| it.key.namespace == project.namespace) {
             let before = deployed.service(&service.key).into_iter().flat_map(|it| it.spec.template.mounts());
             let compared: Vec<&str> = before.map(Mount::target).collect();
             let containers = service.spec.template.containers();
@@ -38,14 +34,15 @@ impl Findings {
         project: &Translation,
         service: &ServiceDeclaration,
         mount: &Mount,
-        volumes: &[VolumeView],
+        volumes: &[DeployedVolume],
     ) {
         let (key, target) = (&service.key, mount.target());
         let Some(relatives) = project.relatives.get(&(key.name.clone(), target.to_owned())) else { return };
-        let is_own =
-            |found: &&VolumeView| mount.volume().or(mount.on_write_volume()) == Some(&found.volume.key.name);
+        let is_own = |found: &&DeployedVolume| {
+            mount.volume().or(mount.on_write_volume()) == Some(&found.volume.key.name)
+        };
         let own = volumes.iter().find(is_own);
-        if own.is_some_and(|own| !own.users().is_empty()) {
+        if own.is_some_and(|own| !own.users.is_empty()) {
             return;
         }
 

@@ -1,16 +1,17 @@
-//! Applies [`deploy_planner::owners`] to the mounts of projects: values, private secrets, and images of large folders.
+//! Applies [`crate::owners`] to the mounts of projects: values, private secrets, and images of large folders.
 
-use std::{collections::BTreeSet, os::unix::fs::MetadataExt as _};
+use std::collections::BTreeSet;
 
 use compose::{LocalFiles, Translation};
-use deploy_planner::owners::{self, Use};
 use model::{
     ContainerSpec, Declaration, FileAccess, ImageRef, Mount, MountedValues, ReplicaTemplate, RevisionStatus,
     ServiceKey, listing::first_few,
 };
 
-use super::Deployed;
-use crate::manifests::{Input, file_archive};
+use crate::{
+    Declared, Deployed, Local, Message,
+    owners::{self, Use},
+};
 
 /// Returns the template whose owners stay. After a first deploy that has failed, `chown` may be the repair.
 fn settled<'a>(deployed: &'a Deployed, key: &ServiceKey) -> Option<&'a ReplicaTemplate> {
@@ -31,12 +32,14 @@ fn earlier<'a>(
 
 /// Calls a function for each mount whose owner comes from this machine.
 fn each_local(
-    input: &mut Input,
+    declared: &mut Declared,
     mut change: impl FnMut(&mut Translation, &ServiceKey, &ContainerSpec, &mut Mount),
 ) {
-    for service in input.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
+    for service in declared.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
         let key = &service.key;
-        let Some(project) = input.projects.iter_mut().find(|project| project.declares(key)) else { continue };
+        let Some(project) = declared.projects.iter_mut().find(|project| project.declares(key)) else {
+            continue;
+        };
         for container in service.spec.template.containers_mut() {
             let whole = container.clone();
             for mount in container.mounts.iter_mut().filter(|mount| mount.has_files()) {
@@ -57,31 +60,32 @@ fn is_private(project: &Translation, mount: &Mount) -> bool {
 }
 
 /// Returns a note if the files of this machine have other owners or modes, which Docker would take.
-pub(super) fn keep_deployed(input: &mut Input, deployed: &Deployed) -> Option<String> {
-    let differing =
-        if input.may_change_mounts { BTreeSet::new() } else { keep(input, |key| settled(deployed, key)) };
+pub(super) fn keep_deployed(declared: &mut Declared, deployed: &Deployed, local: &Local) -> Option<Message> {
+    let differing = keep(declared, local, |key| settled(deployed, key));
+    // `compose run` is quiet, and its command may lack access because of this.
     (!differing.is_empty()).then(|| {
-        format!(
-            "note: the files at {} keep their deployed owners and modes; `wharf up --change-mounts` takes those of this machine",
+        Message::Notice(format!(
+            "the files at {} keep their deployed owners and modes; `wharf up --change-mounts` takes those of this machine",
             first_few(&differing, 10)
-        )
+        ))
     })
 }
 
 /// Gives mounts the owners and modes that they have in the running templates. Returns the targets of those that differed.
 pub fn keep<'a>(
-    input: &mut Input,
+    declared: &mut Declared,
+    local: &Local,
     running: impl Fn(&ServiceKey) -> Option<&'a ReplicaTemplate>,
 ) -> BTreeSet<String> {
     let mut differing = BTreeSet::new();
-    each_local(input, |project, key, container, mount| {
+    each_local(declared, |project, key, container, mount| {
         let Some(old) = earlier(running(key), container, mount) else { return };
-        let local = mount.clone();
+        let before = mount.clone();
         match (is_bound(project, key, mount), &mut *mount, old) {
             (_, Mount::Image { image, .. }, Mount::Image { image: old, .. }) => {
                 let files = project.file_images.get(&image.reference);
                 if let Some((tag, files)) =
-                    files.and_then(|it| file_archive::following(it, tag_of(image), tag_of(old)))
+                    files.and_then(|it| following(it, tag_of(image), tag_of(old), local))
                 {
                     retag(project, image, &tag, files);
                 }
@@ -97,23 +101,24 @@ pub fn keep<'a>(
             (false, Mount::Values { owner, .. }, Mount::Values { owner: old, .. }) => owner.clone_from(old),
             _ => {}
         }
-        differing.extend((*mount != local).then(|| local.target().to_owned()));
+        differing.extend((*mount != before).then(|| before.target().to_owned()));
     });
     differing
 }
 
 /// Gives new mounts to users other than root that could not use them. Returns a note for each.
 pub(super) fn give_new(
-    input: &mut Input,
-    deployed: &Deployed,
+    declared: &mut Declared,
+    (deployed, local): (&Deployed, &Local),
+    keeps_deployed: bool,
     image_has_user: impl Fn(&String) -> bool,
-) -> Vec<String> {
-    let (mut notes, keeps) = (Vec::new(), !input.may_change_mounts);
-    each_local(input, |project, key, container, mount| {
+) -> Vec<Message> {
+    let mut notes = Vec::new();
+    each_local(declared, |project, key, container, mount| {
         let user = container.user.as_deref();
         let has_user = user
             .map_or_else(|| image_has_user(&container.image.reference), |user| !model::is_root_user(user));
-        if !has_user || keeps && earlier(settled(deployed, key), container, mount).is_some() {
+        if !has_user || keeps_deployed && earlier(settled(deployed, key), container, mount).is_some() {
             return;
         }
         let is_writable = |other: &Mount| matches!(other, Mount::Volume { read_only: false, target, .. } if target == mount.target());
@@ -122,23 +127,50 @@ pub(super) fn give_new(
             owners::give(mount);
         } else if let (Mount::Image { image, .. }, Use::Writes) = (&mut *mount, usage)
             && let Some(files) = project.file_images.get(&image.reference)
-            && top_of(files).is_some_and(|top| owners::denies(&top, user, usage))
+            && top_of(files, local).is_some_and(|top| owners::denies(&top, user, usage))
         {
             // Nodes give the files of root to the user when they copy them.
-            let (tag, files) = file_archive::with_owner(files, tag_of(image), (0, 0));
+            let (tag, files) = with_owner(files, tag_of(image), (0, 0));
             retag(project, image, &tag, files);
         } else {
             return;
         }
-        notes.push(format!("note: the files of {key} at {} go to the user of its container", mount.target()));
+        notes.push(Message::Note(format!(
+            "the files of {key} at {} go to the user of its container",
+            mount.target()
+        )));
     });
     notes
 }
 
-fn top_of(files: &LocalFiles) -> Option<FileAccess> {
-    let found = files.path.metadata().ok()?;
-    let owner = Some(file_archive::owner(&found)).filter(|owner| *owner != (0, 0));
-    Some(FileAccess { owner: owner.map(|(uid, gid)| format!("{uid}:{gid}")), mode: found.mode() as u16 })
+fn top_of(files: &LocalFiles, local: &Local) -> Option<FileAccess> {
+    let found = local.files.get(&files.path)?;
+    let owner = Some(found.owner).filter(|owner| *owner != (0, 0));
+    Some(FileAccess { owner: owner.map(|(uid, gid)| format!("{uid}:{gid}")), mode: found.mode as u16 })
+}
+
+/// Whether a template has an image of files whose tag needs [`Local::earlier_tags`].
+pub fn has_earlier_tag(running: &ReplicaTemplate) -> bool {
+    running.mounts().any(|mount| matches!(mount, Mount::Image { image, .. } if !tag_of(image).contains('-')))
+}
+
+/// Returns the tag and the files of an image in which another owner takes the place of the local one.
+pub fn with_owner(files: &LocalFiles, tag: &str, (uid, gid): (u32, u32)) -> (String, LocalFiles) {
+    let hash = tag.split('-').next().unwrap_or_default();
+    (format!("{hash}-{uid}-{gid}"), LocalFiles { owner: Some((uid, gid)), ..files.clone() })
+}
+
+/// Like [`with_owner`], for the owner of a deployed tag. Equal files get that tag. `None` if its owner is unknown.
+fn following(files: &LocalFiles, tag: &str, deployed: &str, local: &Local) -> Option<(String, LocalFiles)> {
+    match Vec::from_iter(deployed.split('-'))[..] {
+        [_, uid, gid] => Some(with_owner(files, tag, (uid.parse().ok()?, gid.parse().ok()?))),
+        _ => local
+            .earlier_tags
+            .get(&files.path)
+            .filter(|own| *own == deployed)
+            .cloned()
+            .zip(Some(files.clone())),
+    }
 }
 
 fn tag_of(image: &ImageRef) -> &str {

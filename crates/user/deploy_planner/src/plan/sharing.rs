@@ -5,11 +5,10 @@
 
 use model::Mount;
 
-use super::deployed::Deployed;
-use crate::manifests::Input;
+use crate::{Declared, Deployed};
 
-pub(super) fn keep_shared(input: &mut Input, deployed: &Deployed) {
-    for (project, service) in input.translated_mut() {
+pub(super) fn keep_shared(declared: &mut Declared, deployed: &Deployed) {
+    for (project, service) in declared.translated_mut() {
         let is_outside = |user: &String| project.services().all(|own| own.key.name.as_str() != user);
         let needed =
             deployed.volumes_in(&project.namespace).filter(|found| found.shared_by.iter().any(is_outside));

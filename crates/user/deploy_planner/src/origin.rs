@@ -6,19 +6,13 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
-use client::text::one_line;
 use compose::{LocalFiles, Translation};
 use model::{Name, Service, Volume};
 use serde::{Deserialize, Serialize};
 
-use super::deployed::Deployed;
-use crate::{
-    exit::Failure,
-    manifests::{Input, projects},
-};
+use crate::{Deployed, Input, Local, Refusal, deployed::is_anonymous_of};
 
 const MAX_UNTRACKED: usize = 10;
 
@@ -26,7 +20,7 @@ const MAX_UNTRACKED: usize = 10;
 #[serde(default)]
 pub struct Origin {
     pub project: String,
-    pub(super) service: String,
+    pub(crate) service: String,
     /// The name in the files, if it differs, and the `container_name`. Commands without the files show them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_name: Option<String>,
@@ -35,7 +29,7 @@ pub struct Origin {
     pub folder: PathBuf,
     /// With `folders: host`: the project's folder on the host whose files it mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) home: Option<PathBuf>,
+    pub home: Option<PathBuf>,
     /// The path of the Git remote, followed by that of the folder in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     repository: Option<String>,
@@ -47,7 +41,7 @@ pub struct Origin {
     context: Option<String>,
     /// Some of the mounted paths that Git does not track, relative to the folder. Another checkout may lack them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) untracked: Vec<String>,
+    pub(crate) untracked: Vec<String>,
     /// The named volumes of the service that are not external, for a `down -v` without the files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
@@ -61,9 +55,8 @@ enum Verdict {
 }
 
 impl Origin {
-    pub fn new(project: &Translation, input: &Input) -> Origin {
-        let ask = |args: &[&str]| git(&project.directory, args);
-        let remote = ask(&["remote", "get-url", "origin"]).zip(ask(&["rev-parse", "--show-prefix"]));
+    pub fn new(project: &Translation, input: &Input, local: &Local) -> Origin {
+        let remote = local.checkout(project).and_then(|checkout| checkout.remote.as_ref());
         Origin {
             project: project.name.clone(),
             context: project.context.clone(),
@@ -74,7 +67,7 @@ impl Origin {
             untracked: Vec::new(),
             volumes: Vec::new(),
             folder: project.directory.to_string_lossy().into_owned().into(),
-            repository: remote.map(|(url, folder)| format!("{}/{folder}", repository_name(&url))),
+            repository: remote.map(|(url, folder)| format!("{}/{folder}", repository_name(url))),
             environment: input
                 .ignored_namespace
                 .as_ref()
@@ -87,14 +80,17 @@ impl Origin {
         serde_json::from_str(service.annotations.get(Volume::ORIGIN)?).ok()
     }
 
-    pub(super) fn annotation(&self, project: &Translation, service: &Name) -> String {
+    pub(crate) fn of_volume(volume: &Volume) -> Option<Origin> {
+        serde_json::from_str(volume.origin.as_ref()?).ok()
+    }
+
+    /// Returns the origin of one service as a text.
+    pub(crate) fn annotation(&self, project: &Translation, service: &Name, local: &Local) -> String {
         let sources = project.sources.iter().filter(|((user, _), _)| user == service);
-        let list = |path: &Path| {
-            git(&self.folder, &["ls-files", "-z", "--others", "--directory", "--", path.to_str()?])
-        };
-        let listed: String = sources.filter_map(|(_, source)| list(&source.path)).collect();
-        let paths = listed.split_terminator('\0').filter(|path| path.len() <= 200 && is_content(path));
-        let untracked = paths.take(MAX_UNTRACKED).map(str::to_owned).collect();
+        let listed = sources.filter_map(|(_, source)| local.source(project, &source.path));
+        let paths =
+            listed.flat_map(|source| &source.untracked).filter(|path| path.len() <= 200 && is_content(path));
+        let untracked = paths.take(MAX_UNTRACKED).cloned().collect();
         let own = project.services().filter(|declared| declared.key.name == *service);
         let mounted = Vec::from_iter(own.flat_map(|declared| declared.spec.template.volumes()));
         let named = project
@@ -117,20 +113,20 @@ impl Origin {
         serde_json::to_string(&origin).unwrap_or_default()
     }
 
-    pub(super) fn is_in(&self, folder: &Path) -> bool {
+    pub(crate) fn is_in(&self, folder: &Path) -> bool {
         self.folder == folder
     }
 
-    fn check_context(&self, project: &Translation, deployed: &Deployed) -> Result<(), Failure> {
+    fn check_context(&self, project: &Translation, deployed: &Deployed) -> Result<(), Refusal> {
         let Some(own) = &self.context else { return Ok(()) };
         let mut earlier =
             project.services().filter_map(|service| Origin::of(deployed.service(&service.key)?)?.context);
-        let Some(other) = earlier.find(|other| other != own).map(|name| one_line(&name)) else {
+        let Some(other) = earlier.find(|other| other != own) else {
             return Ok(());
         };
         let message =
             format!("this cluster runs the project as `{other}`, not as `{own}`; nothing was changed");
-        Err(Failure::new(message).help(format!(
+        Err(Refusal::new(message).help(format!(
             "on its hosts, set WHARF_PROJECT_CONTEXT={other}; `wharf up --take-over` changes the context"
         )))
     }
@@ -139,11 +135,11 @@ impl Origin {
     pub fn check(
         &self,
         project: &Translation,
-        input: &Input,
-        deployed: &Deployed,
-    ) -> Result<Vec<String>, Failure> {
-        input.check_context()?;
-        if !input.may_take_over {
+        (deployed, local): (&Deployed, &Local),
+        takes_over: bool,
+    ) -> Result<Vec<String>, Refusal> {
+        Refusal::of_files(&project.wrong_context)?;
+        if !takes_over {
             self.check_context(project, deployed)?;
         }
         let (namespace, touched) = (&project.namespace, touched(project, deployed));
@@ -153,23 +149,24 @@ impl Origin {
                 format!("WHARF_NAMESPACE is {wanted}, but the Compose project has the namespace {namespace}");
             let help = format!("choose with `-n {wanted}` or `-n {namespace}`");
             if touched.iter().any(|(_, earlier)| earlier.environment != self.environment) {
-                return Err(Failure::new(format!(
+                return Err(Refusal::new(format!(
                     "{message}, which was deployed without that; nothing was changed"
                 ))
                 .help(help));
             }
             warnings.push(format!("{message}; {help}"));
         }
-        let is_known = touched.iter().any(|(_, earlier)| self.compare(earlier, project) == Verdict::Same);
-        for (object, earlier) in touched.iter().filter(|_| !input.may_take_over) {
+        let is_known =
+            touched.iter().any(|(_, earlier)| self.compare(earlier, project, local) == Verdict::Same);
+        for (object, earlier) in touched.iter().filter(|_| !takes_over) {
             let place = earlier.repository.clone().unwrap_or_else(|| earlier.folder.display().to_string());
-            let found = one_line(&format!("{object} comes from the project {} in {place}", earlier.project));
-            match self.compare(earlier, project) {
+            let found = format!("{object} comes from the project {} in {place}", earlier.project);
+            match self.compare(earlier, project, local) {
                 Verdict::Other => {
-                    let failure = Failure::new(format!(
+                    let refusal = Refusal::new(format!(
                         "namespace {namespace} has another project; nothing was changed"
                     ));
-                    return Err(failure.because(found).help(
+                    return Err(refusal.because(found).help(
                         "give this project another `name` in its file; if both are the same, run `wharf up \
                      --take-over` once",
                     ));
@@ -185,7 +182,7 @@ impl Origin {
         Ok(warnings)
     }
 
-    fn compare(&self, earlier: &Origin, project: &Translation) -> Verdict {
+    fn compare(&self, earlier: &Origin, project: &Translation, local: &Local) -> Verdict {
         let have_repositories = self.repository.is_some() && earlier.repository.is_some();
         let is_same_place = if have_repositories {
             self.repository == earlier.repository
@@ -194,8 +191,7 @@ impl Origin {
         };
         let names_merge = self.project != earlier.project
             && compose::namespace_name(&self.project) == compose::namespace_name(&earlier.project);
-        let still_exists =
-            self.folder != earlier.folder && !projects::usual_files(&earlier.folder).is_empty();
+        let still_exists = self.folder != earlier.folder && local.project_folders.contains(&earlier.folder);
         let signs = [have_repositories, still_exists, !project.knows(&earlier.service)];
         match is_same_place {
             _ if names_merge && project.owns_namespace => Verdict::Other,
@@ -214,15 +210,12 @@ fn touched(project: &Translation, deployed: &Deployed) -> Vec<(String, Origin)> 
     let is_own = |name: &Name| {
         project.data_folders.iter().any(|it| it.volume == *name)
             || project.named_volumes.iter().any(|it| it.volume == *name && !it.is_external)
-            || super::deployed::is_anonymous_of(project, name)
+            || is_anonymous_of(project, name)
     };
-    let others = deployed
-        .volumes_in(&project.namespace)
-        .filter(|it| !it.users().iter().any(|user| project.knows(user)));
+    let others =
+        deployed.volumes_in(&project.namespace).filter(|it| !it.users.iter().any(|user| project.knows(user)));
     let volumes = others.map(|it| &it.volume).filter(|it| is_own(&it.key.name));
-    let volumes = volumes.filter_map(|it| {
-        Some((format!("volume {}", it.key), serde_json::from_str(it.origin.as_ref()?).ok()?))
-    });
+    let volumes = volumes.filter_map(|it| Some((format!("volume {}", it.key), Origin::of_volume(it)?)));
     services.chain(volumes).collect()
 }
 
@@ -235,15 +228,9 @@ fn repository_name(url: &str) -> String {
 }
 
 /// Whether anybody would miss a file or folder of a project.
-pub(super) fn is_content(path: &str) -> bool {
+pub fn is_content(path: &str) -> bool {
     !LocalFiles::is_placeholder(path)
         && ![".pyc", "__pycache__/", ".DS_Store"].iter().any(|end| path.ends_with(end))
-}
-
-/// Returns the output of Git in a folder. `None` if it fails or is not installed.
-pub(super) fn git(folder: &Path, args: &[&str]) -> Option<String> {
-    let output = Command::new("git").current_dir(folder).args(args).stdin(Stdio::null()).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
 }
 
 #[cfg(test)]

@@ -1,0 +1,84 @@
+//! The texts of a plan for the user. They can contain any character, so the caller makes them safe to print.
+
+use manifest::Problem;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    Plain(String),
+    Note(String),
+    /// A note that a quiet command prints too.
+    Notice(String),
+    Warning(String),
+}
+
+#[derive(Debug, Default)]
+pub struct Messages {
+    /// They precede the questions, the steps, or the refusal.
+    pub first: Vec<Message>,
+    /// The warnings that are the last lines of a deploy.
+    pub last: Vec<String>,
+}
+
+impl Messages {
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        self.first.push(Message::Note(text.into()));
+    }
+
+    pub(crate) fn warn(&mut self, text: impl Into<String>) {
+        self.first.push(Message::Warning(text.into()));
+    }
+}
+
+#[derive(Debug)]
+pub enum Question {
+    /// A person has to accept it. Scripts go on.
+    Danger(String),
+    /// Scripts need `--yes`.
+    Consent { question: String, otherwise: Refusal },
+}
+
+/// The reason why a command changes nothing.
+#[derive(Debug)]
+pub struct Refusal {
+    pub reason: Reason,
+    pub message: String,
+    pub causes: Vec<String>,
+    pub help: Option<String>,
+}
+
+#[derive(Debug)]
+pub enum Reason {
+    Other,
+    OlderCommit,
+    /// The message is the feature that the servers lack.
+    OlderServers,
+    /// There is no message.
+    InvalidFiles(Vec<Problem>),
+}
+
+impl Refusal {
+    pub(crate) fn new(message: impl Into<String>) -> Refusal {
+        Refusal { reason: Reason::Other, message: message.into(), causes: Vec::new(), help: None }
+    }
+
+    pub(crate) fn unsupported(feature: impl Into<String>) -> Refusal {
+        Refusal { reason: Reason::OlderServers, ..Refusal::new(feature) }
+    }
+
+    /// Fails if there are any problems.
+    pub(crate) fn of_files<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Result<(), Refusal> {
+        match Vec::from_iter(problems.into_iter().cloned()) {
+            none if none.is_empty() => Ok(()),
+            problems => Err(Refusal { reason: Reason::InvalidFiles(problems), ..Refusal::new("") }),
+        }
+    }
+
+    pub(crate) fn because(mut self, cause: impl Into<String>) -> Refusal {
+        self.causes.push(cause.into());
+        self
+    }
+
+    pub(crate) fn help(self, help: impl Into<String>) -> Refusal {
+        Refusal { help: Some(help.into()), ..self }
+    }
+}

@@ -1,0 +1,98 @@
+//! Tells the code in the writable mounts of a Compose project from its data, as Git sees them.
+
+use std::{collections::BTreeSet, path::Path};
+
+use compose::{FileKind, LocalSource, Translation};
+use model::{Checkout, Mount, Name, value_set::is_key};
+
+use crate::{Declared, Deployed, Local, is_content};
+
+/// Returns the mounted paths of the selected services of a project, and whether containers can write to their copies.
+pub fn sources<'a>(declared: &Declared, project: &'a Translation) -> Vec<(&'a Path, bool)> {
+    let mut all = Vec::new();
+    for service in declared.manifests.services().filter(|service| project.declares(&service.key)) {
+        for ((_, target), source) in project.sources.iter().filter(|((user, _), _)| *user == service.key.name)
+        {
+            let is_written = service.spec.template.containers().any(|container| {
+                let mut own = container.mounts.iter().filter(|mount| mount.target() == target);
+                own.any(|mount| container.is_copied_into_volume(mount) || mount.on_write_volume().is_some())
+            });
+            all.push((source.path.as_path(), is_written));
+        }
+    }
+    all.sort_by_key(|(path, is_written)| (*path, !is_written));
+    all.dedup_by_key(|(path, _)| *path);
+    all
+}
+
+/// Adds its checkout to each mount of a folder whose files are copied into a volume.
+pub(super) fn describe(declared: &mut Declared, local: &Local) {
+    for (project, service) in declared.translated_mut() {
+        for container in service.spec.template.containers_mut() {
+            let supplied = container.mounts.iter().filter(|mount| container.is_copied_into_volume(mount));
+            let supplied: Vec<String> = supplied.map(|mount| mount.target().to_owned()).collect();
+            for mount in &mut container.mounts {
+                if let Mount::Volume { target, checkout, .. } = mount
+                    && supplied.contains(target)
+                    && let Some(source) = project.sources.get(&(service.key.name.clone(), target.clone()))
+                {
+                    *checkout = checkout_of(project, source, local);
+                }
+            }
+        }
+    }
+}
+
+/// Returns `None` for a single file, and for an empty folder without Git, which says nothing about deleted files.
+fn checkout_of(
+    project: &Translation,
+    LocalSource { path, is_blank, .. }: &LocalSource,
+    local: &Local,
+) -> Option<Checkout> {
+    let source = local.source(project, path)?;
+    if local.kind(path) == Some(FileKind::File) || source.untracked_content.is_none() && *is_blank {
+        return None;
+    }
+    let paths = source.untracked_content.as_ref().map(|paths| {
+        let content = paths.iter().filter(|path| is_content(path));
+        content.map(|path| path.trim_end_matches('/').to_owned()).collect::<Vec<_>>()
+    });
+    let fits =
+        |paths: &Vec<String>| paths.len() <= Checkout::MAX_UNTRACKED && paths.iter().all(|path| is_key(path));
+    // With its folders, the next checkout notices if it lacks one.
+    let untracked = paths.filter(fits).unwrap_or_else(|| source.folders.clone());
+    Some(Checkout { id: local.checkout(project)?.id.clone(), untracked })
+}
+
+/// Creates the volumes of empty files and ignored paths with their first replica, because those are meant for data. A
+/// mount that is deployed keeps its kind, so that an unchanged service neither restarts nor becomes less available.
+pub(super) fn create_data_volumes(declared: &mut Declared, deployed: &Deployed, local: &Local) {
+    let mut data = BTreeSet::new();
+    for (project, service) in declared.translated_mut() {
+        let running = deployed.service(&service.key).map(|before| &before.spec.template);
+        for mount in service.spec.template.mounts() {
+            let Some(name) = mount.on_write_volume() else { continue };
+            let is_data = match running.filter(|old| old.mounts().any(|old| old.target() == mount.target())) {
+                Some(old) => {
+                    old.volumes().contains(name) && old.on_write_volumes().all(|other| other != name)
+                }
+                None => is_for_data(project, &service.key.name, mount, local),
+            };
+            if is_data {
+                data.insert((project.namespace.clone(), name.clone()));
+            }
+        }
+    }
+    for (project, service) in declared.translated_mut() {
+        service.spec.create_immediately(|name| data.contains(&(project.namespace.clone(), name.clone())));
+    }
+}
+
+fn is_for_data(project: &Translation, service: &Name, mount: &Mount, local: &Local) -> bool {
+    let source = project.sources.get(&(service.clone(), mount.target().to_owned()));
+    let (Mount::Volume { read_only: false, .. }, Some(LocalSource { path, .. })) = (mount, source) else {
+        return false;
+    };
+    local.files.get(path).is_some_and(|found| found.kind == FileKind::File && found.size == 0)
+        || local.source(project, path).is_some_and(|source| source.is_ignored)
+}
