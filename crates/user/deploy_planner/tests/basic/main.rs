@@ -5,4 +5,6 @@ mod contexts;
 mod home;
 mod order;
 mod owners;
+mod plans;
 mod scripts;
+mod world;

@@ -14,7 +14,7 @@ use deploy_planner::{
 };
 use model::{Digest, Millis, Name, ServiceDeclaration, ServiceKey, Timestamp};
 
-fn check(name: &str, plan: impl Fn(&str) -> Vec<String>) {
+pub fn check(name: &str, mut plan: impl FnMut(&str) -> Vec<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/scripts/{name}.txt"));
     let mut answered = String::new();
     for line in fs::read_to_string(&path).unwrap().lines().filter(|line| !line.starts_with(' ')) {
