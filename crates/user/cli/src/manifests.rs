@@ -18,7 +18,7 @@ use std::{
 
 use client::text::count;
 use compose::Translation;
-use deploy_planner::Input;
+use deploy_planner::{Input, Needs};
 use manifest::{Errors, Inputs, Manifests, Source, Style, TargetNamespace};
 use model::{Name, value_set::MAX_SET_BYTES};
 
@@ -34,7 +34,7 @@ use projects::Projects;
 
 /// Reads all manifests and Compose files with the files that they name, for a cluster that does not exist yet.
 pub async fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result<Input, Failure> {
-    read_with(global, paths, variables, Purpose::NewCluster).await.inspect(print_warnings)
+    read_with(global, paths, variables, Reason::NewCluster).await.inspect(print_warnings)
 }
 
 /// Reads the files of the command line, with the subfolders and the new images that it names.
@@ -44,7 +44,7 @@ pub async fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, F
     }
     let paths = subfolders::expand(args.files, args.subfolders)?;
     let mut input =
-        read_with(global, &paths, &args.variables, Purpose::Deploy).await.inspect(print_warnings)?;
+        read_with(global, &paths, &args.variables, Reason::Deploy).await.inspect(print_warnings)?;
     for (service, image) in args.images.images {
         let key = service.key(&input.namespace);
         input = input.with_images(&key, |declared| {
@@ -61,7 +61,7 @@ pub async fn read_for_deletion(
     paths: &[PathBuf],
     variables: &Variables,
 ) -> Result<Input, Failure> {
-    let input = read_with(global, paths, variables, Purpose::Deletion).await?;
+    let input = read_with(global, paths, variables, Reason::Deletion).await?;
     // The warnings of a project are about the way in which it runs.
     if input.projects.is_empty() {
         print_warnings(&input);
@@ -70,7 +70,7 @@ pub async fn read_for_deletion(
 }
 
 /// Reads one Compose project with the profiles of these services, also from a folder that has manifests. Prints no
-/// warnings.
+/// warnings. The caller selects its services, and then has to [`Input::check`] them.
 pub async fn read_project(
     global: &Global,
     project: &ProjectFiles,
@@ -134,7 +134,7 @@ async fn read_with(
     global: &Global,
     paths: &[PathBuf],
     variables: &Variables,
-    purpose: Purpose,
+    reason: Reason,
 ) -> Result<Input, Failure> {
     let (mut files, mut projects) = (Vec::new(), Projects::new(variables));
     for path in paths {
@@ -150,7 +150,7 @@ async fn read_with(
         }
     }
     let parser =
-        Parser { global, variables, purpose, declared: RefCell::default(), values: RefCell::default() };
+        Parser { global, variables, reason, declared: RefCell::default(), values: RefCell::default() };
     let mut parsed = parser.parse(&files, &global.namespace);
     // A folder can also contain YAML files that are values of its configs, and no manifests.
     let before = files.len();
@@ -159,7 +159,7 @@ async fn read_with(
     if let Some(file) = files.iter().find(|file| parsed.is_err() && projects::is_compose(&file.text)) {
         return Err(projects::refuse_in_folder(file));
     }
-    if purpose != Purpose::NewCluster {
+    if reason != Reason::NewCluster {
         projects.fetch_variables(global).await;
     }
     let translations = projects.translate(global)?;
@@ -170,6 +170,9 @@ async fn read_with(
     let manifests = parsed.map_err(|errors| invalid(&errors, "manifests"))?;
     check_variables(variables, &projects, &parser.declared.borrow())?;
     let mut input = input(global, manifests, translations, &projects);
+    if reason != Reason::Deletion {
+        input.check(Needs::All)?;
+    }
     // Standard input and pipes belong to the current folder.
     if let Some(first) =
         files.first().filter(|file| input.projects.is_empty() && Path::new(&file.name).is_file())
@@ -179,8 +182,9 @@ async fn read_with(
     Ok(input)
 }
 
+/// Why a command reads its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum Reason {
     Deploy,
     /// There is no cluster that could have variables.
     NewCluster,
@@ -192,7 +196,7 @@ enum Purpose {
 struct Parser<'a> {
     global: &'a Global,
     variables: &'a Variables,
-    purpose: Purpose,
+    reason: Reason,
     /// The names of variables.
     declared: RefCell<BTreeSet<String>>,
     /// The canonical paths of the files with values.
@@ -213,18 +217,18 @@ impl Parser<'_> {
         let read_file = |manifest: &str, path: &str| {
             self.values.borrow_mut().extend(value_path(manifest, path).canonicalize());
             let value = read_value(manifest, path);
-            match self.purpose {
-                Purpose::Deploy | Purpose::NewCluster => value,
-                Purpose::Deletion => {
+            match self.reason {
+                Reason::Deploy | Reason::NewCluster => value,
+                Reason::Deletion => {
                     Ok(value.ok().filter(|value| value.len() <= MAX_SET_BYTES).unwrap_or_default())
                 }
             }
         };
         let read_folder = |manifest: &str, path: &str| {
             let folder = value_path(manifest, path);
-            let files = match self.purpose {
-                Purpose::Deploy | Purpose::NewCluster => value_folder::read(&folder)?,
-                Purpose::Deletion => value_folder::read(&folder).unwrap_or_default(),
+            let files = match self.reason {
+                Reason::Deploy | Reason::NewCluster => value_folder::read(&folder)?,
+                Reason::Deletion => value_folder::read(&folder).unwrap_or_default(),
             };
             self.values.borrow_mut().extend(files.keys().flat_map(|key| folder.join(key).canonicalize()));
             Ok(files)

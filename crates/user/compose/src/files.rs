@@ -121,7 +121,14 @@ pub struct Request<'a> {
     pub context: Option<String>,
     /// The variables of the shell. `HOME` is the meaning of `~`.
     pub variables: BTreeMap<String, String>,
+    pub reading: Reading,
     pub files: &'a dyn Files,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    /// Whether errors in single services become [`crate::Fault`]s, which the caller has to check.
+    pub defers_faults: bool,
 }
 
 impl<'a> Request<'a> {
@@ -136,6 +143,7 @@ impl<'a> Request<'a> {
             project_name: None,
             context: None,
             variables: BTreeMap::new(),
+            reading: Reading::default(),
             files,
         }
     }

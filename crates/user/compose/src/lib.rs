@@ -15,7 +15,7 @@ mod files;
 mod tree;
 
 pub use container_names::ContainerNames;
-pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request, StoredVariables};
+pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Reading, Request, StoredVariables};
 pub use load::{
     FILE_NAMES, LOCAL_CONTEXT, MASK, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name,
     split_command, stored_secret,

@@ -46,7 +46,7 @@ pub use recognize::is_compose;
 pub use stored::MASK;
 pub use words::split_command;
 
-use crate::{Node, Request, Variable};
+use crate::{Node, Reading, Request, Variable};
 use context::Context;
 use contexts::Choice;
 use documents::Scope;
@@ -77,6 +77,9 @@ pub struct Project {
     /// The names of those that the cluster stores.
     pub stored: Vec<String>,
     pub warnings: Vec<Problem>,
+    /// The errors that [`Reading::defers_faults`] has held back, each with its service and the key that is incomplete.
+    pub faults: Vec<(String, &'static str, Problem)>,
+    pub reading: Reading,
 }
 
 /// Reads a project. Returns all errors of the first step that has any.
@@ -119,6 +122,8 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
         inactive,
         variables,
         stored: context.stored.variables.clone().into_entries().map(|(name, _)| name).collect(),
+        faults: std::mem::take(&mut context.faults),
+        reading: request.reading,
         warnings: context.into_warnings(),
     })
 }

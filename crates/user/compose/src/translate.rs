@@ -41,6 +41,7 @@ mod traefik;
 
 mod credentials;
 mod draft;
+mod faults;
 mod field;
 mod names;
 mod quantities;
@@ -48,6 +49,7 @@ mod quantities;
 use manifest::Errors;
 use model::Name;
 
+pub use faults::Fault;
 pub use keys::keys_manual;
 pub use lifecycle::RESTARTS_WITH;
 pub use names::{namespace_name, service_name};
@@ -60,6 +62,9 @@ use field::{Field, Report};
 use networks::Networks;
 use service::Assembler;
 use workloads::Workloads;
+
+/// The parser of manifests runs only without other errors, so a second round can find more faults. The third has none.
+const MAX_ROUNDS: u32 = 3;
 
 /// The facts about the whole project that all parts of the translation read.
 struct Context<'a> {
@@ -85,10 +90,42 @@ pub fn translate(
     namespace: Option<&Name>,
     files: &dyn Files,
 ) -> Result<Translation, Errors> {
-    let report = Report::default();
-    let mut pruned = project.root.clone();
-    extension::prune(&mut pruned);
-    let root = Field::root(&pruned, &report);
+    let mut root = project.root.clone();
+    extension::prune(&mut root);
+    let of_files = project.faults.iter().cloned();
+    let mut found =
+        Vec::from_iter(of_files.map(|(service, key, problem)| (service, key.to_owned(), problem)));
+    let (mut first_errors, mut rounds) = (None, 0);
+    loop {
+        let report = Report::default();
+        let errors = match translate_tree(project, (&root, &found), namespace, files, &report) {
+            Ok(translation) => return Ok(translation),
+            Err(errors) => errors,
+        };
+        let (rest, further) = faults::separate(&root, &report.into_subjects());
+        rounds += 1;
+        let first = first_errors.take().unwrap_or(errors);
+        let is_final = !project.reading.defers_faults || further.is_empty() || rounds == MAX_ROUNDS;
+        if is_final && project.faults.is_empty() {
+            return Err(first);
+        } else if is_final {
+            let of_files = project.faults.iter().map(|(.., problem)| problem);
+            return Err(Errors::new(of_files.chain(first.problems()).cloned().collect(), 0));
+        }
+        (root, first_errors) = (rest, Some(first));
+        found.extend(further);
+    }
+}
+
+/// `pruned` is the project without the parts that `x-wharf` leaves out, and without those of the faults.
+fn translate_tree(
+    project: &Project,
+    (pruned, found): (&Node, &[faults::Found]),
+    namespace: Option<&Name>,
+    files: &dyn Files,
+    report: &Report,
+) -> Result<Translation, Errors> {
+    let root = Field::root(pruned, report);
     let (discarded, mut inactive) = (Report::default(), project.inactive.clone());
     extension::prune(&mut inactive);
     let inactive = Field::root(&inactive, &discarded);
@@ -98,7 +135,7 @@ pub fn translate(
     let namespace = namespace.cloned().unwrap_or_else(|| names::label_or_unnamed(&project.name));
     let workloads = Workloads::of(root);
     let networks = Networks::of(root, inactive, &workloads);
-    let unpruned = Field::root(&project.root, &report);
+    let unpruned = Field::root(&project.root, report);
     let context = Context {
         project,
         root,
@@ -111,7 +148,7 @@ pub fn translate(
         networks,
         traefik_files: traefik::files::Configuration::read(
             unpruned,
-            Field::root(&project.inactive, &report),
+            Field::root(&project.inactive, report),
             &project.directory,
             files,
         ),
@@ -122,7 +159,7 @@ pub fn translate(
     let mut workloads = if report.has_errors() {
         Vec::new()
     } else {
-        validation::parse(&documents, &context.namespace, &report)
+        validation::parse(&documents, &context.namespace, report)
     };
     if let Some(secret) = root.get(extension::KEY).and_then(|own| own.text_at("variables")) {
         for service in workloads.iter_mut().filter_map(model::Declaration::as_service_mut) {
@@ -133,7 +170,15 @@ pub fn translate(
     let (data_folders, named_volumes) = storage.origins(&context);
     Ok(Translation {
         warnings: report.finish()?,
-        obstacles: report.obstacles(),
+        obstacles: report
+            .obstacles()
+            .iter()
+            .map(|(service, problem)| Fault::new(&context, service, "volumes", problem))
+            .collect(),
+        faults: found
+            .iter()
+            .map(|(service, key, problem)| Fault::new(&context, service, key, problem))
+            .collect(),
         context: project.context.clone(),
         wrong_context: project.wrong_context.clone(),
         files: [&project.paths[..], &project.env_files].concat(),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Deref, path::PathBuf};
 
-use compose::{Build, LocalFiles, StoredVariables, Translation};
+use compose::{Build, Fault, LocalFiles, StoredVariables, Translation};
 use manifest::Manifests;
 use model::{CLUSTER_REGISTRY, Declaration, Name, ObjectKey, ServiceDeclaration, ServiceKey};
 
@@ -42,6 +42,15 @@ impl Dependencies {
     pub fn included_if(condition: bool) -> Dependencies {
         if condition { Dependencies::Included } else { Dependencies::Omitted }
     }
+}
+
+/// The parts of its selected services that a command needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// It prints or checks the files.
+    All,
+    Deploy,
+    Images,
 }
 
 impl Deref for Input {
@@ -93,6 +102,39 @@ impl Input {
             part.declared.select(services.to_vec(), dependencies);
         }
         Ok(part)
+    }
+
+    /// Refuses the errors in the files that concern what a command needs.
+    pub fn check(&self, needs: Needs) -> Result<(), Refusal> {
+        let mut counted = Vec::new();
+        for project in &self.projects {
+            let is_selected = |fault: &Fault| {
+                let key = fault
+                    .workload
+                    .clone()
+                    .map(|name| ServiceKey { namespace: project.namespace.clone(), name });
+                key.is_some_and(|key| self.service(&key).is_some())
+            };
+            let is_built = |fault: &Fault| project.builds.iter().any(|build| build.service == fault.service);
+            counted.extend(project.faults.iter().filter(|fault| match needs {
+                Needs::All => true,
+                Needs::Deploy => fault.is_shared || is_selected(fault),
+                Needs::Images => fault.concerns_image && (is_selected(fault) || is_built(fault)),
+            }));
+            // They would follow the repair of the others.
+            let adds_obstacles = !counted.is_empty() && needs != Needs::Images;
+            counted.extend(project.obstacles.iter().filter(|fault| adds_obstacles && is_selected(fault)));
+        }
+        Refusal::of_files(counted.into_iter().map(|fault| &fault.problem))
+    }
+
+    /// Like [`Input::check`], and also refuses selected services that no node can run.
+    pub fn check_runnable(&self) -> Result<(), Refusal> {
+        self.check(Needs::Deploy)?;
+        let obstacles = self.translated().flat_map(|(project, service)| {
+            project.obstacles.iter().filter(|fault| fault.workload.as_ref() == Some(&service.key.name))
+        });
+        Refusal::of_files(obstacles.map(|fault| &fault.problem))
     }
 
     /// Replaces the name of a sidecar, or another name of a service, by the name of that service.

@@ -28,7 +28,7 @@ pub mod dockerignore;
 pub use self::{
     deployed::{Deployed, DeployedService, DeployedVolume},
     facts::{Checkout, Docker, Facts, Local, Move, Source, shown},
-    input::{Declared, Dependencies, Input},
+    input::{Declared, Dependencies, Input, Needs},
     messages::{Message, Messages, Question, Reason, Refusal},
     options::{Options, Purpose, Up},
     origin::{Origin, is_content},

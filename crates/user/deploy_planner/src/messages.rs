@@ -67,9 +67,15 @@ impl Refusal {
 
     /// Fails if there are any problems.
     pub(crate) fn of_files<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Result<(), Refusal> {
-        match Vec::from_iter(problems.into_iter().cloned()) {
-            none if none.is_empty() => Ok(()),
-            problems => Err(Refusal { reason: Reason::InvalidFiles(problems), ..Refusal::new("") }),
+        let mut problems = Vec::from_iter(problems.into_iter().cloned());
+        problems.sort_by_cached_key(|it| {
+            (it.source_name.clone(), it.at.as_ref().map(|at| (at.line, at.column)), it.message.clone())
+        });
+        // Services can share a value through an anchor.
+        problems.dedup();
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(Refusal { reason: Reason::InvalidFiles(problems), ..Refusal::new("") }),
         }
     }
 

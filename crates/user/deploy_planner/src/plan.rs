@@ -88,6 +88,7 @@ fn decide(
     options: &Options,
     messages: &mut Messages,
 ) -> Result<Decision, Refusal> {
+    input.check_runnable()?;
     let mut questions = Vec::new();
     let moving = moves::plan(input, facts, messages, &mut questions)?;
     let moved = facts.moves.iter().map(|one| one.from.name.clone()).collect();
@@ -107,7 +108,6 @@ fn decide(
         return Ok(Decision { questions, steps: later, release });
     }
 
-    Refusal::of_files(input.projects.iter().flat_map(|project| &project.obstacles))?;
     if options.atomic && facts.lacks(FeatureLevel::RELEASES) {
         return Err(Refusal::unsupported("taking back a release"));
     }

@@ -82,6 +82,16 @@ pub fn plan(input: &Input, facts: &Facts, options: &Options) -> Plan<Decision> {
             };
             let selected = selection::plan(&request, &relations(project, deployed));
             selected.kept_orphans.iter().for_each(|key| messages.warn(orphan_warning(key)));
+            let is_incomplete = |key: &&ServiceKey| {
+                deployed.service(key).is_some()
+                    && project.faults.iter().any(|fault| fault.workload.as_ref() == Some(&key.name))
+            };
+            for key in selected.services.iter().filter(is_incomplete) {
+                messages.warn(format!(
+                    "the files of {key} are incomplete, so its secrets and configs may stay; `wharf get secrets -n {}` lists those",
+                    key.namespace
+                ));
+            }
             services.extend(selected.services);
             volumes.extend(selected.volumes);
         }

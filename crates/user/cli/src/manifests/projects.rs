@@ -10,7 +10,7 @@ use std::{
     sync::OnceLock,
 };
 
-use compose::{Node, Request, StoredVariables, Translation};
+use compose::{Node, Reading, Request, StoredVariables, Translation};
 use manifest::Errors;
 use model::Name;
 
@@ -39,6 +39,7 @@ pub(super) struct Projects<'a> {
     profiles: Vec<String>,
     /// The files and folders of each project.
     paths: Vec<Vec<PathBuf>>,
+    pub reading: Reading,
     disk: Disk,
 }
 
@@ -53,6 +54,7 @@ impl<'a> Projects<'a> {
             variables,
             profiles: Vec::new(),
             paths: Vec::new(),
+            reading: Reading { defers_faults: true },
             disk: Disk { unseen, set: variables.set.iter().cloned().collect(), ..Disk::default() },
         }
     }
@@ -192,6 +194,7 @@ impl<'a> Projects<'a> {
             project_name,
             context: Some(CONTEXT.get().map_or(compose::LOCAL_CONTEXT, String::as_str).to_owned()),
             variables: shell.chain(self.variables.set.iter().cloned()).collect(),
+            reading: self.reading,
             files: &self.disk,
         }
     }

@@ -73,9 +73,9 @@ pub(super) fn project(
     }
     let all = services.entries().map(|(name, service)| (name.to_owned(), service.clone()));
     let (mut active, inactive): (Vec<_>, _) = all.partition(|(_, service)| is_active(service, profiles));
-    for (_, service) in &mut active {
-        add_environment(service, variables, context);
-        add_labels(service, context);
+    for (name, service) in &mut active {
+        context.for_service(name, "environment", |context| add_environment(service, variables, context));
+        context.for_service(name, "labels", |context| add_labels(service, context));
         check_network_mode(service, context);
     }
     if let Some(default) = active.iter().find_map(|(_, service)| service.at(&["networks", "default"]))
@@ -162,7 +162,9 @@ fn read_files<'a>(
             continue;
         };
         let is_optional = file.get("required").and_then(Node::boolean) == Some(false);
-        if context.stored.files.iter().any(|replaced| replaced == path) {
+        if path.as_os_str().is_empty() {
+            context.error(&named.at, "the path of this file is empty", "if it is a variable, set that");
+        } else if context.stored.files.iter().any(|replaced| replaced == path) {
             if context.spend(context.stored.variables.size(), &named.at).is_some() {
                 read.replace_with(&context.stored.variables);
             }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::take,
     path::Path,
 };
 
@@ -29,6 +30,8 @@ pub(super) struct Context<'a> {
     pub(super) unset: BTreeMap<String, Position>,
     /// The variables that an error has already named as required.
     pub(super) required: BTreeSet<String>,
+    /// See [`crate::Project::faults`].
+    pub(super) faults: Vec<(String, &'static str, Problem)>,
     pub(super) stored: super::stored::Stored,
     spent_bytes: usize,
 }
@@ -42,6 +45,7 @@ impl<'a> Context<'a> {
             reported: BTreeSet::new(),
             unset: BTreeMap::new(),
             required: BTreeSet::new(),
+            faults: Vec::new(),
             stored: Default::default(),
             spent_bytes: 0,
         }
@@ -57,7 +61,7 @@ impl<'a> Context<'a> {
     pub(super) fn warn(&mut self, at: &Position, message: impl Into<String>, help: impl Into<String>) {
         let message = message.into();
         if self.warnings.len() < Errors::SHOWN && self.reported.insert(format!("{at:?} {message}")) {
-            self.warnings.push(at.problem(message, help.into()));
+            add(&mut self.warnings, at.problem(message, help.into()));
         }
     }
 
@@ -91,7 +95,23 @@ impl<'a> Context<'a> {
     pub(super) fn check(&mut self) -> Result<(), Errors> {
         match self.errors.is_empty() {
             true => Ok(()),
-            false => Err(Errors::new(std::mem::take(&mut self.errors), 0)),
+            false => Err(Errors::new(take(&mut self.errors), 0)),
+        }
+    }
+
+    /// Completes a key of a service. If the request allows that, its errors stay with that service.
+    pub(super) fn for_service(&mut self, service: &str, key: &'static str, complete: impl FnOnce(&mut Self)) {
+        if !self.request.reading.defers_faults {
+            return complete(self);
+        }
+        // Each service needs its own errors, also if another one has had the same.
+        let earlier = (take(&mut self.errors), take(&mut self.reported), take(&mut self.required));
+        complete(self);
+        let own = take(&mut self.errors);
+        (self.errors, self.reported, self.required) = earlier;
+        match self.spent_bytes > MAX_PROJECT_BYTES {
+            true => self.errors.extend(own),
+            false => self.faults.extend(own.into_iter().map(|problem| (service.to_owned(), key, problem))),
         }
     }
 

@@ -216,10 +216,12 @@ impl Expander<'_, '_> {
 
     fn env_file(&mut self, file: &mut Node) {
         wrap_text(file, "path");
-        if file.text_at("path").is_none_or(str::is_empty) {
-            return self.context.expected(file, "this file", "a path, or a map with `path`");
+        match file.text_at("path") {
+            None => self.context.expected(file, "this file", "a path, or a map with `path`"),
+            // That is an error of the commands that read the file.
+            Some("") => {}
+            Some(_) => paths::resolve_at(file, "path", self.directory, self.context),
         }
-        paths::resolve_at(file, "path", self.directory, self.context);
     }
 
     /// Whether the value of a key is a map. Reports other values except null.

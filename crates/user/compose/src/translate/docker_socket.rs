@@ -56,6 +56,7 @@ pub(super) fn refuse(service: Field<'_>, at: Field<'_>) {
         help.push_str(&format!("; `x-wharf: {{ as: {{ {target}: none }} }}` runs it without the socket"));
     }
     at.refuse_to_run(
+        service.key,
         format!("the service `{}` needs Docker's socket, and nodes of wharf have no Docker", service.key),
         help,
     );

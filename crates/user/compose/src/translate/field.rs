@@ -7,7 +7,7 @@ use std::cell::RefCell;
 
 use manifest::{Errors, Problem};
 
-use super::{credentials, quantities};
+use super::{credentials, faults::Subjects, quantities};
 use crate::{Node, Value};
 
 #[derive(Default)]
@@ -15,7 +15,8 @@ pub(super) struct Report {
     errors: RefCell<Vec<Problem>>,
     warnings: RefCell<Vec<Problem>>,
     /// See [`super::Translation::obstacles`].
-    obstacles: RefCell<Vec<Problem>>,
+    obstacles: RefCell<Vec<(String, Problem)>>,
+    subjects: RefCell<Subjects>,
 }
 
 impl Report {
@@ -23,25 +24,34 @@ impl Report {
     const MAX_PROBLEMS: usize = 1_000;
 
     pub(super) fn error(&self, about: &Node, problem: Problem) {
-        add(&self.errors, about, problem);
+        let (problem, mut subjects) = (redacted(about, problem), self.subjects.borrow_mut());
+        if subjects.len() < Report::MAX_PROBLEMS {
+            add(subjects.entry(about).or_default(), problem.clone());
+        }
+        add(&mut self.errors.borrow_mut(), problem);
     }
 
     pub(super) fn warning(&self, about: &Node, problem: Problem) {
-        add(&self.warnings, about, problem);
+        add(&mut self.warnings.borrow_mut(), redacted(about, problem));
     }
 
     pub(super) fn has_errors(&self) -> bool {
         !self.errors.borrow().is_empty()
     }
 
-    pub(super) fn obstacles(&self) -> Vec<Problem> {
+    /// Returns each with its service.
+    pub(super) fn obstacles(&self) -> Vec<(String, Problem)> {
         self.obstacles.borrow().clone()
+    }
+
+    pub(super) fn into_subjects(self) -> Subjects {
+        self.subjects.into_inner()
     }
 
     /// Returns the warnings, or the errors if there are any, in the order of the files.
     pub(super) fn finish(&self) -> Result<Vec<Problem>, Errors> {
         if self.has_errors() {
-            self.errors.borrow_mut().extend(self.obstacles());
+            self.obstacles().into_iter().for_each(|(_, problem)| add(&mut self.errors.borrow_mut(), problem));
         }
         let [errors, warnings] = [&self.errors, &self.warnings].map(|list| {
             let mut problems = list.take();
@@ -85,16 +95,16 @@ fn merged(warnings: Vec<Problem>) -> Vec<Problem> {
 }
 
 /// Services that share a value through an anchor cause only one message.
-fn add(list: &RefCell<Vec<Problem>>, about: &Node, mut problem: Problem) {
-    let mut list = list.borrow_mut();
-    if list.len() >= Report::MAX_PROBLEMS {
-        return;
-    }
-    problem.message = credentials::redact(&problem.message, about);
-    problem.help = problem.help.filter(|help| !help.is_empty()).map(|help| credentials::redact(&help, about));
-    if !list.contains(&problem) {
+fn add<T: PartialEq>(list: &mut Vec<T>, problem: T) {
+    if list.len() < Report::MAX_PROBLEMS && !list.contains(&problem) {
         list.push(problem);
     }
+}
+
+fn redacted(about: &Node, mut problem: Problem) -> Problem {
+    problem.message = credentials::redact(&problem.message, about);
+    problem.help = problem.help.filter(|help| !help.is_empty()).map(|help| credentials::redact(&help, about));
+    problem
 }
 
 /// A value of the project with its key. The items of a list have the key of the list.
@@ -221,8 +231,9 @@ impl<'a> Field<'a> {
         self.report.error(self.node, self.node.problem(message, help));
     }
 
-    pub(super) fn refuse_to_run(self, message: impl Into<String>, help: impl Into<String>) {
-        add(&self.report.obstacles, self.node, self.node.problem(message, help));
+    pub(super) fn refuse_to_run(self, service: &str, message: impl Into<String>, help: impl Into<String>) {
+        let problem = redacted(self.node, self.node.problem(message, help));
+        add(&mut self.report.obstacles.borrow_mut(), (service.to_owned(), problem));
     }
 
     pub(super) fn warn_at_key(self, message: impl Into<String>, help: impl Into<String>) {

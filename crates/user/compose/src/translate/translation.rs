@@ -9,7 +9,7 @@ use std::{
 use manifest::{Place, Problem};
 use model::{Declaration, Name, ServiceDeclaration, ServiceKey};
 
-use super::{Folders, OwnFolder, Relatives};
+use super::{Fault, Folders, OwnFolder, Relatives};
 use crate::LocalFiles;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,9 @@ pub struct Translation {
     /// Everything that has another effect than under Docker. Without [`crate::Project::warnings`].
     pub warnings: Vec<Problem>,
     /// Parts of a valid project that cannot work on any node. The objects may be printed or deleted, but not applied.
-    pub obstacles: Vec<Problem>,
+    pub obstacles: Vec<Fault>,
+    /// The errors that [`crate::Reading::defers_faults`] has held back.
+    pub faults: Vec<Fault>,
     /// The hosts that Traefik's labels name, and that get no route from them.
     pub closed_hosts: Vec<model::HostName>,
     /// The images to build and push before the objects are applied. Each image occurs once.

@@ -211,6 +211,7 @@ services:
 fn a_ci_runner_with_the_socket_of_docker_is_advised_to_run_docker_in_a_container() {
     let text =
         "services: {a: {image: gitea/act_runner, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}}";
-    let obstacles = translate(&files(), text).unwrap().obstacles;
+    let obstacles =
+        Vec::from_iter(translate(&files(), text).unwrap().obstacles.into_iter().map(|it| it.problem));
     assert!(format!("{obstacles:?}").contains("`image: docker:dind`"), "{obstacles:?}");
 }

@@ -89,7 +89,8 @@ fn shown(result: &Result<Translation, Errors>) -> String {
         Ok(translation) => translation,
         Err(errors) => return messages("error", errors.problems()),
     };
-    let mut text = messages("warning", &translation.warnings) + &messages("obstacle", &translation.obstacles);
+    let obstacles = Vec::from_iter(translation.obstacles.iter().map(|fault| fault.problem.clone()));
+    let mut text = messages("warning", &translation.warnings) + &messages("obstacle", &obstacles);
     for build in &translation.builds {
         writeln!(
             text,

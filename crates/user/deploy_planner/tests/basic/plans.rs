@@ -118,7 +118,7 @@ fn options(input: &Input, verb: &str, words: &[&str]) -> Options {
     options.build = verb != "compose-up";
     up.treatment.dialect = if options.build { Dialect::Wharf } else { Dialect::Compose };
     options.purpose = match verb {
-        "apply" => Purpose::Apply,
+        "apply" | "build" => Purpose::Apply,
         "run" => Purpose::Run,
         "up" | "compose-up" => Purpose::Up(up),
         _ => panic!("{verb:?} is no command"),
@@ -143,6 +143,11 @@ fn deploy(world: &mut World, verb: &str, words: &[&str]) -> Vec<String> {
             Ok(input) => input,
             Err(refusal) => return refused(refusal),
         };
+    if verb == "build" {
+        return input
+            .check(deploy_planner::Needs::Images)
+            .map_or_else(refused, |()| vec!["build".to_owned()]);
+    }
     let facts = world.facts(&input, &options);
     let offer = folders::offer(&input, &facts).filter(|_| options.is_asked);
     let mut lines =
@@ -294,6 +299,11 @@ fn local_data_is_named_or_imported() {
 #[test]
 fn older_servers_and_routes_are_respected() {
     run("older-versions");
+}
+
+#[test]
+fn errors_count_only_where_they_are_used() {
+    run("faults");
 }
 
 #[test]

@@ -61,7 +61,11 @@ impl Files for World {
 impl World {
     pub fn load(&self) -> Result<Input, manifest::Errors> {
         let context = Some(self.context.clone().unwrap_or_else(|| compose::LOCAL_CONTEXT.to_owned()));
-        let project = compose::load(&Request { context, ..Request::new(&self.folder, self) })?;
+        let project = compose::load(&Request {
+            context,
+            reading: compose::Reading { defers_faults: true },
+            ..Request::new(&self.folder, self)
+        })?;
         let translation = compose::translate(&project, None, self)?;
         let namespace = translation.namespace.clone();
         let mut input = Input::new(Default::default(), vec![translation], namespace);

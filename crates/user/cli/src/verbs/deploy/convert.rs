@@ -1,7 +1,7 @@
 //! `wharf convert`: prints a Compose project as manifests, which have the same result as the project.
 
 use client::text::lines;
-use deploy_planner::{Input, local_data};
+use deploy_planner::{Input, Needs, local_data};
 use manifest::{DeclaredValues, Form, Style};
 use model::{Declaration, Kind, Mode, ServiceDeclaration, ValueSetDeclaration};
 use serde_json::Value as Json;
@@ -16,7 +16,10 @@ use crate::{
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
 pub async fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
     let input = manifests::read_project(global, project, &[]).await?;
-    let obstacles = input.projects.iter().flat_map(|project| &project.obstacles);
+    input.check(Needs::All)?;
+    let mut obstacles =
+        Vec::from_iter(input.projects.iter().flat_map(|it| &it.obstacles).map(|it| &it.problem));
+    obstacles.dedup();
     let warnings = Vec::from_iter(input.manifests.warnings.iter().chain(obstacles).cloned());
     report(&manifest::render_warnings(&warnings, &Style::COLOURS));
     Ok(input)

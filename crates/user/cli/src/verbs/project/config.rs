@@ -62,8 +62,19 @@ pub(super) async fn run(global: &Global, args: Config) -> Result<Code, Failure> 
             .iter()
             .map(|variable| format!("{}={}\n", variable.name, variable.value))
             .collect(),
-        _ if args.format == "json" => format::json(&document)?,
-        _ => manifest::yaml(&document),
+        _ => {
+            let faults =
+                project.faults.iter().filter(|(service, ..)| document["services"].get(service).is_some());
+            let mut problems = Vec::from_iter(faults.map(|(.., problem)| problem.clone()));
+            problems.dedup();
+            if !problems.is_empty() {
+                return Err(manifests::invalid(
+                    &manifest::Errors::new(problems, 0),
+                    manifests::projects::FORMAT,
+                ));
+            }
+            if args.format == "json" { format::json(&document)? } else { manifest::yaml(&document) }
+        }
     };
     match &args.output {
         Some(path) => std::fs::write(path, text).or_cannot("write", Path::new(path))?,

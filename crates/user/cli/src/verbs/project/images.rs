@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{display::short_digest, levels::require_level, nodes};
-use deploy_planner::{Declared, Dependencies, Deployed, Input, builds::Wanted};
+use deploy_planner::{Declared, Dependencies, Deployed, Input, Needs, builds::Wanted};
 use model::{FeatureLevel, PulledImage};
 
 use crate::{
@@ -29,7 +29,9 @@ async fn read(
 ) -> Result<Input, Failure> {
     let whole = manifests::read_project(global, files, &services.named).await?;
     let named = Vec::from_iter(services.named.iter().map(|target| whole.owner(target.key(&whole.namespace))));
-    Ok(whole.only(&named, dependencies)?)
+    let input = whole.only(&named, dependencies)?;
+    input.check(Needs::Images)?;
+    Ok(input)
 }
 
 pub(super) async fn pull(

@@ -12,7 +12,7 @@ use client::{
     deploy::{Deployment, Ownership},
     text::shell_word,
 };
-use deploy_planner::{Declared, Dependencies, Input, Local, file_owners};
+use deploy_planner::{Declared, Dependencies, Input, Local, Needs, file_owners};
 use model::{Mount, MountedValues, ReplicaTemplate, Service, ServiceKey, Slot};
 use proto::v1;
 
@@ -165,13 +165,10 @@ async fn translate<'a>(
     manifests::translate_if_valid(&project.global, &project.files, named).await
 }
 
+/// Returns `None` if the files lack the service, or it has errors.
 fn only(whole: &Input, key: &ServiceKey) -> Option<Input> {
-    whole
-        .only(
-            &[ServiceKey { namespace: whole.namespace.clone(), name: key.name.clone() }],
-            Dependencies::Omitted,
-        )
-        .ok()
+    let key = ServiceKey { namespace: whole.namespace.clone(), name: key.name.clone() };
+    whole.only(&[key], Dependencies::Omitted).ok().filter(|input| input.check(Needs::Deploy).is_ok())
 }
 
 fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {

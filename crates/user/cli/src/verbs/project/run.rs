@@ -63,6 +63,7 @@ pub(super) async fn run(
     exec::check_terminal(args.streams.tty && args.streams.interactive && !args.streams.detach)?;
     let input = manifests::read_project(global, &files, std::slice::from_ref(&target)).await?;
     let key = own_key(&input, &target)?;
+    input.only(std::slice::from_ref(&key), Dependencies::included_if(!args.no_deps))?.check_runnable()?;
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;
     let mut settings = command::settings(global, &files, args.process.clone()).await?;
     settings.env.splice(0..0, variables_of_files(&args.env_from_file)?);

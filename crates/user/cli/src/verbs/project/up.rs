@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use client::Client;
 pub(super) use deploy_planner::services::Dialect;
-use deploy_planner::{Dependencies, Input, Options, Purpose, Up, services};
+use deploy_planner::{Dependencies, Input, Needs, Options, Purpose, Up, services};
 use model::{Name, RevisionNumber, ServiceKey};
 
 use super::{
@@ -63,7 +63,6 @@ pub(super) async fn run(
 /// Reads the selected services, and replaces their other names in the arguments.
 pub(super) async fn read(global: &Global, args: &mut args::Up) -> Result<Input, Failure> {
     let whole = manifests::read_project(global, &args.project, &args.services.named).await?;
-    manifests::print_warnings(&whole);
     for (target, _) in &args.creation.scale {
         whole.require(&target.key(&whole.namespace))?;
     }
@@ -73,7 +72,10 @@ pub(super) async fn read(global: &Global, args: &mut args::Up) -> Result<Input, 
         target.service = key.name;
     }
     let named = Vec::from_iter(args.services.named.iter().map(|target| target.key(&whole.namespace)));
-    Ok(whole.only(&named, Dependencies::included_if(!args.no_deps))?)
+    let input = whole.only(&named, Dependencies::included_if(!args.no_deps))?;
+    input.check(Needs::Deploy)?;
+    manifests::print_warnings(&input);
+    Ok(input)
 }
 
 /// Deploys services as `compose up -d` would, for a command that needs them.

@@ -18,7 +18,7 @@ pub(in crate::translate) struct Configuration<'a> {
     /// The files that cannot be read, each with the reason.
     pub(super) unread: Vec<(Field<'a>, String)>,
     /// The services that run Traefik.
-    pub(super) proxies: Vec<Field<'a>>,
+    pub(in crate::translate) proxies: Vec<Field<'a>>,
     /// Whether `x-wharf.traefik` describes the entry points, or says that there is nothing to know.
     pub(super) is_complete: bool,
     visited: usize,

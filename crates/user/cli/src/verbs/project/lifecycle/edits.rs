@@ -6,6 +6,7 @@ use client::{
     status::ServiceView,
     wait::rollouts,
 };
+use deploy_planner::{Dependencies, Needs};
 
 use super::Keys;
 use crate::{
@@ -40,6 +41,9 @@ pub(super) async fn deploy_if_wanted(
     if deploy {
         // Invalid files and refusals must not pass for an absence of changes.
         let input = manifests::read_project(&project.global, &project.files, verb.targets()).await?;
+        let named = verb.targets().iter().map(|target| input.owner(target.key(&input.namespace)));
+        let named = Vec::from_iter(named.filter(|key| input.service(key).is_some()));
+        input.only(&named, Dependencies::Omitted)?.check(Needs::Deploy)?;
         changed.extend(changes.unknown);
         if changed.is_empty() && input.projects.iter().any(|own| !own.own_folders.is_empty()) {
             let facts = facts::collect(&mut project.client, &input, &Default::default()).await?;
