@@ -188,6 +188,7 @@ fn running(replica: u64) -> v1::Observed {
             state: Some(container_observed::State::Running(running)),
             restarts: 0,
             last_exit: None,
+            first_exit_code: None,
             image_probe: None,
             limits: Default::default(),
             written_bytes: None,

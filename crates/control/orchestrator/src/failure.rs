@@ -375,6 +375,7 @@ mod tests {
                 state,
                 restarts: 0,
                 last_exit,
+                first_exit_code: None,
                 image_probe: None,
                 limits: Default::default(),
                 written: None,

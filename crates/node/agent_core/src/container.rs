@@ -206,6 +206,10 @@ impl Replica {
             }
             return;
         }
+        // A reboot of the host ends the program without a result.
+        if exit.cause != ExitCause::Unknown {
+            self.record.containers[index].first_exit_code.get_or_insert(exit.cause.code());
+        }
         let role = self.role(index);
         let outcome = match self.is_attempt() {
             true => self.attempt_outcome(index, exit.cause.is_success()),

@@ -79,7 +79,7 @@ impl Replica {
         for container in &mut self.record.containers {
             if let ContainerStage::BackingOff { until } = &mut container.stage {
                 *until = now.min(*until);
-                container.streak = 0;
+                (container.streak, container.first_exit_code) = (0, None);
             }
         }
     }
@@ -148,7 +148,7 @@ impl Replica {
         let address = self.record.address;
         self.record.reset();
         (self.record.address, self.record.failure) = (address, None);
-        self.record.containers.iter_mut().for_each(|container| container.restarts = 0);
+        self.record.containers.iter_mut().for_each(|it| (it.restarts, it.first_exit_code) = (0, None));
         self.live.fill_with(Live::default);
         (self.drain, self.freezing) = (Drain::NotRequested, Attempts::Idle);
     }

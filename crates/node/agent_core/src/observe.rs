@@ -90,6 +90,7 @@ impl Replica {
             },
             restarts: container.restarts,
             last_exit: container.last_exit.clone(),
+            first_exit_code: container.first_exit_code,
             image_probe: self.image_probe(index),
             limits: self.live[index].limits,
             written: self.live[index].written,

@@ -45,6 +45,8 @@ pub struct ContainerRecord {
     /// Restarts since the last healthy period that reset the backoff.
     pub streak: u32,
     pub last_exit: Option<Exit>,
+    /// See [`model::ContainerObserved::first_exit_code`].
+    pub first_exit_code: Option<u8>,
     /// The readiness probe that the image declares. Known once the sandbox exists.
     pub image_probe: Option<Probe>,
     /// The start period and the start interval of that probe.

@@ -194,6 +194,8 @@ pub struct ContainerObserved {
     pub restarts: u32,
     /// How the container last ended.
     pub last_exit: Option<Exit>,
+    /// That of its first exit since a deploy or an instruction has started it. Agents below feature level 25 report none.
+    pub first_exit_code: Option<u8>,
     /// The health check of the image, if it serves as the readiness probe.
     pub image_probe: Option<Probe>,
     pub limits: LimitHits,

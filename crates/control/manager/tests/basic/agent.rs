@@ -305,6 +305,7 @@ fn unseen(replica: ReplicaId) -> Observed {
         state: ContainerState::Waiting,
         restarts: 0,
         last_exit: None,
+        first_exit_code: None,
         image_probe: None,
         limits: Default::default(),
         written: None,

@@ -241,6 +241,7 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
             state,
             restarts: 0,
             last_exit: None,
+            first_exit_code: None,
             image_probe: None,
             limits: Default::default(),
             written: None,

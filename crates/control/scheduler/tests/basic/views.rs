@@ -230,6 +230,7 @@ fn failed_replica_keeps_its_resources_while_a_sidecar_runs() {
             state,
             restarts: 0,
             last_exit: None,
+            first_exit_code: None,
             image_probe: None,
             limits: Default::default(),
             written: None,

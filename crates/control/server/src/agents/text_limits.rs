@@ -230,6 +230,7 @@ mod tests {
             state: ContainerState::Ended,
             restarts: 0,
             last_exit: Some(exit),
+            first_exit_code: None,
             image_probe: None,
             limits: Default::default(),
             written: None,

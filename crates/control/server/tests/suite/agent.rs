@@ -301,6 +301,7 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         state,
         restarts: 0,
         last_exit: None,
+        first_exit_code: None,
         image_probe: None,
         limits: Default::default(),
         written: None,

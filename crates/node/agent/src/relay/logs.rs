@@ -355,6 +355,7 @@ mod tests {
                 state,
                 restarts: 1,
                 last_exit: Some(exit),
+                first_exit_code: None,
                 image_probe: None,
                 limits: model::LimitHits::default(),
                 written: None,

@@ -2878,6 +2878,9 @@ pub struct ContainerObserved {
     /// Present while the startup or readiness probe keeps the container from being ready.
     #[prost(message, optional, tag = "11")]
     pub failed_check: ::core::option::Option<container_observed::FailedCheck>,
+    /// The code of the first exit since a deploy or an instruction has started the container.
+    #[prost(uint32, optional, tag = "12")]
+    pub first_exit_code: ::core::option::Option<u32>,
     #[prost(oneof = "container_observed::State", tags = "2, 3, 4, 5")]
     pub state: ::core::option::Option<container_observed::State>,
 }

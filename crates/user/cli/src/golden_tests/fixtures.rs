@@ -135,6 +135,7 @@ fn observed(replica: &Replica, state: ContainerState, last_exit: Option<ExitCaus
             state,
             restarts: u32::from(exit.is_some()) * 3,
             last_exit: exit,
+            first_exit_code: None,
             image_probe: is_ready.then(|| Probe {
                 action: ProbeAction::Exec { command: vec!["app".to_owned(), "--check".to_owned()] },
                 interval: Millis(30_000),

@@ -113,7 +113,18 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
     }));
     (name(), state, any::<u32>(), option::of(exit()), image_probe, limits, option::of(size()), check)
         .prop_map(|(name, state, restarts, last_exit, image_probe, limits, written, failed_check)| {
-            ContainerObserved { failed_check, name, state, restarts, last_exit, image_probe, limits, written }
+            let first_exit_code = last_exit.as_ref().map(|exit| exit.cause.code());
+            ContainerObserved {
+                first_exit_code,
+                failed_check,
+                name,
+                state,
+                restarts,
+                last_exit,
+                image_probe,
+                limits,
+                written,
+            }
         })
 }
 

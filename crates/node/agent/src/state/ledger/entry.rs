@@ -78,6 +78,8 @@ struct ContainerEntry {
     image_probe: Option<v1::Probe>,
     #[prost(message, optional, tag = "14")]
     image_timing: Option<v1::CheckTiming>,
+    #[prost(uint32, optional, tag = "15")]
+    first_exit_code: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Oneof)]
@@ -173,6 +175,7 @@ table::conversions! {
         restarts: same,
         streak: same,
         last_exit: named("", optional),
+        first_exit_code: with(|code| code.map(u32::from), |wire| wire.map(|code| code.min(255) as u8)),
         image_probe: named("", optional),
         image_timing: with(
             |timing| Some(timing.into()),
@@ -251,6 +254,7 @@ pub(super) mod tests {
             attempt: 4,
             restarts: 3,
             streak: 2,
+            first_exit_code: Some(7),
             last_exit: Some(Exit { cause, at: Timestamp(1), ran_for: Millis(2) }),
             image_probe: Some(model::Probe {
                 action: model::ProbeAction::Exec { command: vec!["/check".into()] },

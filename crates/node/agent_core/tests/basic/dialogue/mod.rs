@@ -375,6 +375,13 @@ fn report(observed: &Observed) -> String {
             container.last_exit.as_ref().map(|exit| format!(", last {}", exit.cause)).unwrap_or_default();
         let written = container.written.map(|written| format!(", written {written}")).unwrap_or_default();
         line += &format!("; {}: {state}{written}{restarts}{exit}", container.name);
+        let last = container.last_exit.as_ref().map(|exit| exit.cause.code());
+        line.extend(
+            container
+                .first_exit_code
+                .filter(|code| Some(*code) != last)
+                .map(|code| format!(", first {code}")),
+        );
     }
     if let Some(ipv6) = &observed.ipv6 {
         line += &format!("; IPv6 at {} ports", ipv6.ports.len());

@@ -131,6 +131,11 @@ impl Container<'_> {
         observed(self.replica?, self.spec)
     }
 
+    /// Returns the code of the first exit since its deploy or start, if the node tells that, or else of the last one.
+    pub fn first_exit_code(&self) -> Option<u8> {
+        self.observed().and_then(|seen| seen.first_exit_code).or(self.exit_code)
+    }
+
     /// Returns Docker's word for the result of the health check. Empty without a check, or while nothing runs.
     pub fn health(&self, now: Timestamp) -> &'static str {
         let Some(seen) = self.observed() else { return "" };

@@ -3,11 +3,11 @@
 use std::{process::ExitCode, time::Duration};
 
 use client::{Client, query::StatusQuery, status::ServiceView, watch::StatusWatch};
-use model::{ServiceKey, Timestamp, Trigger};
+use model::{RolloutPhase, ServiceKey, Timestamp, Trigger};
 
 use super::{Mode, Project, containers, down};
 use crate::{
-    args::{self, Global, Output, compose as grammar},
+    args::{self, Global, Output, compose as grammar, target::Target},
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
@@ -146,19 +146,25 @@ pub(super) async fn events(mut project: Project, args: grammar::Events) -> Resul
 
 pub(super) async fn wait(mut project: Project, args: grammar::Wait) -> Result<ExitCode, Failure> {
     project.check_names(&args.services.named).await?;
+    let named = &args.services.named;
+    let has_result = |found: &ServiceView| has_result(found, named);
     // A short program may have ended while `up -d` was waiting for its start.
     let (ended, active): (Vec<_>, Vec<_>) =
-        project.select(&args.services.named).into_iter().partition(|found| containers::has_ended(found));
+        project.select(named).into_iter().partition(|found| has_result(found));
     let awaited = if active.is_empty() { ended } else { active };
     let keys = Vec::from_iter(awaited.iter().map(|found| found.service.key.clone()));
     if keys.is_empty() {
         return Err(Failure::new(format!("namespace {} has no such containers", project.global.namespace)));
     }
-    let services = until_ended(&project.client, &keys).await?;
-    let mut ended = Vec::from_iter(services.iter().flat_map(containers::of));
+    let services = until(&project.client, &keys, |all| match all.iter().find_map(why_never_starts) {
+        Some(failure) => Some(Err(failure)),
+        None => all.iter().all(has_result).then(|| Ok(all.to_vec())),
+    })
+    .await??;
+    let mut ended = Vec::from_iter(services.iter().flat_map(|found| awaited_containers(found, named)));
     ended.sort_by_key(|container| container.since);
     for container in &ended {
-        let (key, code) = (&container.service.service.key, container.exit_code.unwrap_or_default());
+        let (key, code) = (&container.service.service.key, container.first_exit_code().unwrap_or_default());
         say(format_args!("container \"{key}.{}\" exited with status code {code}", container.slot));
     }
     let Some(last) = ended.last() else {
@@ -171,5 +177,31 @@ pub(super) async fn wait(mut project: Project, args: grammar::Wait) -> Result<Ex
             return Ok(code.into());
         }
     }
-    Ok(last.exit_code.unwrap_or_default().into())
+    Ok(last.first_exit_code().unwrap_or_default().into())
+}
+
+fn why_never_starts(found: &ServiceView) -> Option<Failure> {
+    let RolloutPhase::Paused { reason, .. } = &found.service.rollout.phase else { return None };
+    let has_started =
+        containers::of(found).iter().any(|container| container.state != grammar::State::Created);
+    (!has_started).then(|| Failure::new(format!("{} does not start", found.service.key)).because(reason))
+}
+
+/// Whether each program of a service has ended once since its deploy or start. Unlike Docker, wharf may run it again.
+fn has_result(found: &ServiceView, named: &[Target]) -> bool {
+    let all = awaited_containers(found, named);
+    let has_exited = |container: &containers::Container<'_>| {
+        container.observed().is_some_and(|seen| seen.first_exit_code.is_some())
+    };
+    let is_complete = !found.service.spec.is_job() && all.len() as u32 >= found.wanted.max(1);
+    containers::has_ended(found) || is_complete && all.iter().all(has_exited)
+}
+
+/// Returns the containers of a service that the command names, or else all. Its sidecars can outlast a test.
+fn awaited_containers<'a>(found: &'a ServiceView, named: &[Target]) -> Vec<containers::Container<'a>> {
+    let is_named = |container: &containers::Container<'_>| {
+        named.iter().any(|target| target.service == container.member())
+    };
+    let (own, others): (Vec<_>, Vec<_>) = containers::of(found).into_iter().partition(is_named);
+    if own.is_empty() { others } else { own }
 }
