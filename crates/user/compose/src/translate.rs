@@ -166,7 +166,7 @@ fn translate_tree(
             service.annotations.insert(model::ValueSet::VARIABLES.to_owned(), secret.to_owned());
         }
     }
-    let Assembler { storage, images, sets, traefik, .. } = assembler;
+    let Assembler { storage, images, sets, traefik, restarted_unasked, .. } = assembler;
     let (data_folders, named_volumes) = storage.origins(&context);
     Ok(Translation {
         warnings: report.finish()?,
@@ -188,6 +188,7 @@ fn translate_tree(
         namespace: context.namespace.clone(),
         private_files: sets.private_files.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),
+        restarted_unasked,
         builds: images.builds,
         closed_hosts: traefik.closed_hosts().into_iter().collect(),
         folders: context.folders,

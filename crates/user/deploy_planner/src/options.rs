@@ -47,6 +47,8 @@ pub struct Up {
     pub offers_data: bool,
     /// Whether the command follows the logs.
     pub is_attached: bool,
+    /// Whether an exit ends the command, and stops all services.
+    pub aborts: bool,
     pub exit_code_from: Option<ServiceKey>,
 }
 

@@ -156,6 +156,17 @@ pub(super) fn treat_as_script<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>)
     }
 }
 
+/// Whether a program runs again after a crash, although the file does not ask for that.
+pub(super) fn runs_again_unasked(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
+    is_restarted_unasked(workload.owner, spec) || is_replaced_unasked(workload, spec)
+}
+
+fn is_replaced_unasked(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
+    workload.mode == Mode::Replicated
+        && spec.get("restart.policy") == "never"
+        && workload.owner.get("x-wharf.restart").is_none()
+}
+
 /// Keeps wharf from restarting an unhealthy worker, whose check may fail during a long job. Docker leaves it alone too,
 /// unless Swarm or autoheal watches it.
 pub(super) fn spare_worker<'a>(context: &Context<'_>, workload: &Workload<'a>, spec: &mut Draft<'a>) {
@@ -249,6 +260,12 @@ pub(super) fn warn_about_one_shots(context: &Context<'_>, specs: &[Draft<'_>]) {
             service.warn_at_key(
                 "without `restart`, the program runs again after each failure, unlike under Docker",
                 "write `restart: \"no\"` for a script that must not be repeated, or `restart: on-failure` to confirm",
+            );
+        }
+        if is_replaced_unasked(workload, spec) {
+            service.get("restart").unwrap_or(service).warn_at_key(
+                "a service with a check or ports runs again after a crash, unlike under Docker",
+                "`x-wharf: { restart: { policy: once } }` leaves it down, and `policy: never` confirms",
             );
         }
     }

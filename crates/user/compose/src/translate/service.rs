@@ -25,6 +25,8 @@ pub(super) struct Assembler<'a> {
     pub(super) storage: Storage<'a>,
     pub(super) images: Images<'a>,
     pub(super) sets: ValueSets,
+    /// See [`crate::Translation::restarted_unasked`].
+    pub(super) restarted_unasked: Vec<Name>,
     published: Published<'a>,
     aliases: Aliases<'a>,
     pub(super) traefik: Traefik<'a>,
@@ -55,6 +57,7 @@ impl<'a> Assembler<'a> {
             storage,
             images,
             sets,
+            restarted_unasked: Vec::new(),
             published: Published::of(context.root),
             aliases: Aliases::default(),
             traefik: Traefik::of(context, unpruned),
@@ -70,6 +73,11 @@ impl<'a> Assembler<'a> {
         routes::warn_about_taken_ports(workloads, &specs);
         self.published.report_chosen();
         lifecycle::warn_about_one_shots(self.context, &specs);
+        let restarted = workloads
+            .iter()
+            .zip(&specs)
+            .filter(|(workload, spec)| lifecycle::runs_again_unasked(workload, spec));
+        self.restarted_unasked = restarted.map(|(workload, _)| workload.name.clone()).collect();
         let document = |(workload, spec): (&Workload<'a>, Draft<'a>)| {
             let kind = if workload.mode == Mode::Job { "Job" } else { "Service" };
             let head = json!({ "apiVersion": "wharf/v1", "kind": kind, "metadata": { "name": workload.name.as_str() } });

@@ -56,6 +56,8 @@ pub struct Translation {
     pub file_images: BTreeMap<String, LocalFiles>,
     /// The volumes that may have the data of the mounts of folders, by their services and targets.
     pub relatives: BTreeMap<(Name, String), Relatives>,
+    /// The services that run again after a crash, which they would not under Docker.
+    pub restarted_unasked: Vec<Name>,
     /// The services whose profiles are not active.
     pub inactive: Vec<Name>,
     /// Whether the namespace is named after the project. Other projects may use any other one too.

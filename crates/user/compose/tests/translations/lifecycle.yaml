@@ -28,6 +28,10 @@ services:
   report:
     image: report
     x-wharf: { schedule: "0 3 * * *" }
+  checked:
+    image: checked
+    restart: "no"
+    healthcheck: { test: "true" }
   admin:
     image: portainer/portainer-ce
     volumes: ["/var/run/docker.sock:/var/run/docker.sock"]

@@ -8,7 +8,7 @@ use super::Step;
 use crate::{
     Declared, Deployed, DeployedService, Facts, Messages, Refusal, Up,
     order::Keys,
-    services::{self, Existing, Selection, Treatment},
+    services::{self, Dialect, Existing, Selection, Treatment},
 };
 
 /// The treatment of each selected service that exists already.
@@ -23,10 +23,13 @@ pub(super) fn adapt(
     messages: &mut Messages,
 ) -> Result<Treatments, Refusal> {
     set_options(declared, up, messages)?;
+    let suspended = suspend_restarts(declared, deployed, up);
     let is_supported = !facts.lacks(FeatureLevel::COMPOSE_SEMANTICS);
     let existing = declared.manifests.services().filter_map(|service| deployed.view(&service.key));
     let treatments = Treatments(
-        existing.map(|found| (found.service.key.clone(), treat(found, up, is_supported, messages))).collect(),
+        existing
+            .map(|found| (found.service.key.clone(), treat(found, (up, &suspended), is_supported, messages)))
+            .collect(),
     );
     if !is_supported && (up.treatment.no_start || !treatments.with(&[Treatment::Replace]).is_empty()) {
         return Err(Refusal::unsupported("--force-recreate and --no-start"));
@@ -56,13 +59,6 @@ fn set_options(declared: &mut Declared, up: &Up, messages: &mut Messages) -> Res
             }
             (spec.replicas, service.keep_replicas) = (*replicas, false);
         }
-        // Without `restart`, a failed program would run again before it is stopped.
-        if up.exit_code_from.as_ref() == Some(key)
-            && !spec.is_job()
-            && spec.template.restart.when == RestartWhen::OnFailure
-        {
-            spec.template.restart.when = RestartWhen::Once;
-        }
         // The logs and the exit codes of programs that end soon are the result of such a command.
         if up.is_attached {
             spec.update.watch = Millis::ZERO;
@@ -74,7 +70,31 @@ fn set_options(declared: &mut Declared, up: &Up, messages: &mut Messages) -> Res
     Ok(())
 }
 
-fn treat(found: &DeployedService, up: &Up, can_rerun: bool, messages: &mut Messages) -> Treatment {
+/// Keeps a failed program from running again before the command has stopped it. Returns the services that
+/// have become scripts in this way.
+fn suspend_restarts(declared: &mut Declared, deployed: &Deployed, up: &Up) -> Keys {
+    let mut suspended = Keys::new();
+    for (project, service) in declared.translated_mut().filter(|(_, service)| !service.spec.is_job()) {
+        let when = &mut service.spec.template.restart.when;
+        // A new policy would replace a running container, in which a script may have prepared its test.
+        let runs_already = deployed
+            .view(&service.key)
+            .is_some_and(|found| !found.has_exited && found.service.spec.template.restart.when == *when);
+        let is_chosen = up.exit_code_from.as_ref() == Some(&service.key) && *when == RestartWhen::OnFailure;
+        if is_chosen || up.aborts && project.restarted_unasked.contains(&service.key.name) && !runs_already {
+            *when = RestartWhen::Once;
+            suspended.insert(service.key.clone());
+        }
+    }
+    suspended
+}
+
+fn treat(
+    found: &DeployedService,
+    (up, suspended): (&Up, &Keys),
+    can_rerun: bool,
+    messages: &mut Messages,
+) -> Treatment {
     let (service, key) = (&found.service, &found.service.key);
     let is_for_deploys = service.spec.mode.as_job().is_none_or(|job| job.trigger == Trigger::Change);
     let was_only_stopped = service.instruction.stops() && service.spent_slots().is_empty();
@@ -89,13 +109,16 @@ fn treat(found: &DeployedService, up: &Up, can_rerun: bool, messages: &mut Messa
         is_halted: service.halt().is_some(),
         has_anonymous_volumes: !services::renewable_volumes(service, messages).is_empty(),
     };
-    if existing.runs_again(&up.treatment) && !can_rerun {
+    // The next test run needs them again, also under `wharf up`.
+    let dialect = if suspended.contains(key) { Dialect::Compose } else { up.treatment.dialect };
+    let options = services::Options { dialect, ..up.treatment };
+    if existing.runs_again(&options) && !can_rerun {
         messages.warn(format!(
             "the servers are of an earlier version, so {key} runs again only if it has changed"
         ));
         existing.has_ended = false;
     }
-    services::treatment(&existing, &up.treatment)
+    services::treatment(&existing, &options)
 }
 
 impl Treatments {

@@ -110,6 +110,7 @@ fn options(input: &Input, verb: &str, words: &[&str]) -> Options {
             ("--no-deps", _) => up.no_deps = true,
             ("--move-data", _) => up.move_data = true,
             ("--scale", name) => up.scale.push((key(input, name), 3)),
+            ("--abort-on-container-exit", _) => up.aborts = true,
             ("attached", _) => up.is_attached = true,
             ("terminal", _) => (options.is_asked, up.offers_data) = (true, true),
             (name, _) => up.named.push(key(input, name)),
@@ -182,6 +183,14 @@ fn deploy(world: &mut World, verb: &str, words: &[&str]) -> Vec<String> {
         Step::Start { services, .. } => format!("start {}", names(&mut services.keys())),
     });
     lines.push(Vec::from_iter(steps).join(", "));
+    if options.up().is_some_and(|up| up.aborts) {
+        let policies = release
+            .declared
+            .manifests
+            .services()
+            .map(|it| format!("{} restarts {:?}", it.key.name, it.spec.template.restart.when));
+        lines.extend(policies);
+    }
     lines.extend(last.iter().map(|warning| format!("last warning: {warning}")));
     if let Some((own, running)) = facts.commit.zip(facts.running_commit) {
         lines.extend(

@@ -160,6 +160,12 @@ pub struct Attachment {
     menu: Option<bool>,
 }
 
+impl Attachment {
+    pub fn aborts(&self) -> bool {
+        self.abort_on_container_exit || self.abort_on_container_failure || self.exit_code_from.is_some()
+    }
+}
+
 /// The value of `--timeout`, which has two meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timeout {

@@ -18,7 +18,7 @@ use crate::{
         target::Target,
     },
     exit::{Code, Failure},
-    output::{eprint, say},
+    output::{eprint, say, warn_of},
     signals::Signals,
     verbs::{deploy::apply::Deploy, inspect::logs},
 };
@@ -75,6 +75,9 @@ pub(super) async fn up(
         ended = following => ended?,
         () = ctrl_c.next() => {
             eprint("\nthe services continue to run; `wharf compose stop` stops them\n");
+            if args.attachment.aborts() {
+                warn_of(&["services without `restart` stay down after a crash until the next `up`"]);
+            }
             return Ok(Code::Interrupted.into());
         }
     };
@@ -123,7 +126,7 @@ async fn first_exit(
     args: &Attachment,
     since: Timestamp,
 ) -> Result<u8, Failure> {
-    if !(args.abort_on_container_exit || args.abort_on_container_failure || args.exit_code_from.is_some()) {
+    if !args.aborts() {
         return std::future::pending().await;
     }
     let is_reason = |container: &containers::Container<'_>| {

@@ -103,6 +103,7 @@ fn up_options(input: &Input, args: &args::Up, dialect: Dialect) -> Up {
         scale: args.creation.scale.iter().map(|(target, replicas)| (key(target), *replicas)).collect(),
         wait: args.wait,
         move_data: args.move_data,
+        aborts: args.attachment.aborts(),
         exit_code_from: args.attachment.exit_code_from.as_ref().map(key),
         ..Up::default()
     }
