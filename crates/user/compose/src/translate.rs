@@ -55,7 +55,7 @@ pub use lifecycle::RESTARTS_WITH;
 pub use names::{namespace_name, service_name};
 pub use storage::{Folders, OwnFolder, Relatives, is_folder_volume};
 pub use traefik::{HASHES_SUFFIX, USERS_SUFFIX};
-pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, Translation};
+pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, PullLimit, Translation};
 
 use crate::{Files, Node, Project};
 use field::{Field, Report};
@@ -189,6 +189,7 @@ fn translate_tree(
         private_files: sets.private_files.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),
         restarted_unasked,
+        limited_pulls: images.limited_pulls(),
         builds: images.builds,
         closed_hosts: traefik.closed_hosts().into_iter().collect(),
         folders: context.folders,

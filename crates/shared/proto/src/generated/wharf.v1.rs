@@ -10393,10 +10393,13 @@ pub struct PullImageRequest {
     /// The name under which services with `imagePolicy: missing` find the image. Absent: `reference`.
     #[prost(string, optional, tag = "3")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// Pulls nothing if the namespace has an image with that name. Servers below feature level 25 ignore it.
+    #[prost(bool, tag = "4")]
+    pub only_missing: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullImageResponse {
-    /// One item per node.
+    /// One item per node. Empty if `only_missing` has prevented the pull.
     #[prost(message, repeated, tag = "1")]
     pub images: ::prost::alloc::vec::Vec<Image>,
 }

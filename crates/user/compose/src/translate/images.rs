@@ -13,7 +13,7 @@ use model::pushed_image::{CLUSTER_REGISTRY, split_registry};
 use super::draft::Draft;
 use super::field::Field;
 use super::workloads::Workload;
-use super::{Build, Context, Dockerfile, names};
+use super::{Build, Context, Dockerfile, PullLimit, names};
 use crate::FileError;
 
 pub(super) struct Images<'a> {
@@ -64,6 +64,25 @@ impl<'a> Images<'a> {
         };
         let written = self.written_name(service);
         container.set("image", self.built.get(&with_tag(&written)).unwrap_or(&written).as_str(), origin);
+    }
+
+    /// Returns the images of which all services say that `compose pull` is to leave them.
+    pub(super) fn limited_pulls(&self) -> BTreeMap<String, PullLimit> {
+        let mut limits: BTreeMap<String, Option<PullLimit>> = BTreeMap::new();
+        for service in self.context.root.map("services") {
+            let written = self.written_name(service);
+            let own = match service.text_at("pull_policy") {
+                Some("never") => Some(PullLimit::Never),
+                // The specification exempts this tag.
+                Some("missing" | "if_not_present") if !with_tag(&written).ends_with(":latest") => {
+                    Some(PullLimit::Missing)
+                }
+                _ => None,
+            };
+            let image = self.built.get(&with_tag(&written)).unwrap_or(&written).clone();
+            limits.entry(image).and_modify(|all| *all = own.min(*all)).or_insert(own);
+        }
+        limits.into_iter().filter_map(|(image, limit)| Some((image, limit?))).collect()
     }
 
     /// Like Compose, an apply takes the image that was last pulled or built. Swarm looks up the tag.

@@ -37,6 +37,8 @@ pub struct Translation {
     pub closed_hosts: Vec<model::HostName>,
     /// The images to build and push before the objects are applied. Each image occurs once.
     pub builds: Vec<Build>,
+    /// The `pull_policy` that the files state for an image, if it limits `compose pull`.
+    pub limited_pulls: BTreeMap<String, PullLimit>,
     /// `x-wharf.folders`, if the files have it.
     pub folders: Option<Folders>,
     pub own_folders: BTreeSet<OwnFolder>,
@@ -77,6 +79,12 @@ impl Translation {
     pub fn knows(&self, service: &str) -> bool {
         self.services().map(|own| &own.key.name).chain(&self.inactive).any(|name| name.as_str() == service)
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PullLimit {
+    Missing,
+    Never,
 }
 
 /// The source of a mount on this machine, which can differ between two checkouts of the same project.

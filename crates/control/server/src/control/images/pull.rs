@@ -23,8 +23,12 @@ impl Control {
         asked: Authorized<v1::PullImageRequest>,
     ) -> Result<v1::PullImageResponse, Status> {
         let may_read = asked.visible_namespaces();
-        let v1::PullImageRequest { namespace, reference, name } = asked.into_inner();
-        self.view_with_agents(|_, _| true).await?;
+        let v1::PullImageRequest { namespace, reference, name, only_missing } = asked.into_inner();
+        let view = self.view_with_agents(|_, _| true).await?;
+        let is_present = |own| view.state.pulled_image(&own, name.as_ref().unwrap_or(&reference)).is_some();
+        if only_missing && namespace.parse().is_ok_and(is_present) {
+            return Ok(v1::PullImageResponse::default());
+        }
         let image = self.resolve(&namespace, &reference, may_read.as_ref()).await?;
         let state = self.event_loop.local_view().state;
         let namespace = namespace.parse().map_err(invalid)?;

@@ -300,8 +300,8 @@ pub struct PullImages {
     /// Succeed even if an image cannot be pulled
     #[arg(long)]
     pub ignore_pull_failures: bool,
-    /// missing: leave out the images that services already have
-    #[arg(long, value_name = "WHEN", default_value = "always")]
+    /// always: ignore `pull_policy`. missing: leave out the images that services already have
+    #[arg(long, value_name = "WHEN", default_value = "policy")]
     pub policy: Pull,
     /// Accepted for users of Compose, where they have no effect
     #[arg(long = "no-parallel", alias = "parallel", hide = true, action = ArgAction::Count)]

@@ -58,7 +58,10 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
             let client = &mut connect(global).await?;
             nodes::wait_until_known(client).await?;
             for reference in references {
-                for image in pull(client, &global.namespace, reference, None).await? {
+                let namespace = global.namespace.to_string();
+                for image in
+                    pull(client, v1::PullImageRequest { namespace, reference, ..Default::default() }).await?
+                {
                     say(format_args!(
                         "pulled {} ({}) on node {}",
                         image.reference, image.digest, image.node_name
@@ -93,15 +96,9 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
 }
 
 /// Pulls an image onto the nodes, and returns it for each of them. The namespace then has it under `name`.
-pub async fn pull(
-    client: &mut Client,
-    namespace: &model::Name,
-    reference: String,
-    name: Option<String>,
-) -> Result<Vec<v1::Image>, Failure> {
-    let shown = reference.clone();
-    let pulling =
-        client.pull_image(v1::PullImageRequest { namespace: namespace.to_string(), reference, name });
+pub async fn pull(client: &mut Client, request: v1::PullImageRequest) -> Result<Vec<v1::Image>, Failure> {
+    let shown = request.reference.clone();
+    let pulling = client.pull_image(request);
     Ok(transfer::show(&shown, || "pulling on the nodes".to_owned(), pulling).await?.into_inner().images)
 }
 

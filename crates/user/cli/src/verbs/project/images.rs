@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use client::{display::short_digest, levels::require_level, nodes};
+use compose::PullLimit;
 use deploy_planner::{Declared, Dependencies, Deployed, Input, Needs, builds::Wanted};
 use model::{FeatureLevel, PulledImage};
+use proto::v1;
 
 use crate::{
     args::{
@@ -57,16 +59,26 @@ pub(super) async fn pull(
     let deployed = facts::deployed(client, [&input.namespace].into()).await?;
     let present =
         Vec::from_iter(deployed.services.iter().flat_map(|found| found.service.spec.template.images()));
-    sources.retain(|name, _| {
-        args.policy != Pull::Missing || present.iter().all(|image| image.reference != **name)
-    });
     let mut first_failure = None;
     for (name, source) in sources {
-        match image::pull(client, &input.namespace, source.clone(), Some(name.clone())).await {
-            Ok(pulled) => say(format_args!(
-                "pulled {source} ({})",
-                pulled.first().map_or("", |image| short_digest(&image.digest))
-            )),
+        let is_present = present.iter().any(|image| image.reference == *name);
+        if args.policy == Pull::Missing && is_present {
+            continue;
+        }
+        let limit = input.projects.iter().find_map(|project| project.limited_pulls.get(name));
+        let limit = limit.filter(|_| args.policy == Pull::Policy);
+        let request = v1::PullImageRequest {
+            namespace: input.namespace.to_string(),
+            reference: source.clone(),
+            name: Some(name.clone()),
+            only_missing: limit.is_some(),
+        };
+        let is_skipped = limit.is_some_and(|limit| is_present || *limit == PullLimit::Never);
+        match if is_skipped { Ok(Vec::new()) } else { image::pull(client, request).await } {
+            Ok(pulled) => say(match pulled.first() {
+                Some(image) => format!("pulled {source} ({})", short_digest(&image.digest)),
+                None => format!("skipped {source}, because of its `pull_policy`; --policy always pulls it"),
+            }),
             Err(failure)
                 if args.ignore_pull_failures || input.buildable.contains(name) || first_failure.is_some() =>
             {
