@@ -60,6 +60,18 @@ pub fn be_plain() {
     PLAIN.store(true, Ordering::Relaxed);
 }
 
+static SHOWS_LOGS: AtomicBool = AtomicBool::new(false);
+
+/// Leaves the lines of containers to the caller from now on. Progress that is redrawn would erase them.
+pub fn make_room_for_logs() {
+    be_plain();
+    SHOWS_LOGS.store(true, Ordering::Relaxed);
+}
+
+pub fn shows_logs() -> bool {
+    SHOWS_LOGS.load(Ordering::Relaxed)
+}
+
 /// Set by `--output` of a deploy, once at the start.
 static ONLY_DATA: AtomicBool = AtomicBool::new(false);
 

@@ -16,6 +16,7 @@ use super::WaitTarget;
 use crate::output::{
     STARTED, is_quiet, report,
     runs::{gap_advice, origin},
+    shows_logs,
 };
 
 /// Returns the start of this command by the clock of the server.
@@ -45,7 +46,9 @@ impl RunOutputs {
     ) {
         for target in targets.into_iter().filter(|_| !is_quiet()) {
             let WaitTarget::Runs { service, revision, .. } = target else { continue };
-            let Some(run) = answer.service(service).and_then(|found| of_rollout(found, *revision)) else {
+            let found =
+                answer.service(service).filter(|found| !(shows_logs() && found.service.spec.is_job()));
+            let Some(run) = found.and_then(|found| of_rollout(found, *revision)) else {
                 continue;
             };
             if was_active_since(run, command_start(answer))

@@ -1,6 +1,9 @@
 //! `up` without `-d`: deploys, and prints the logs until the containers have ended.
 
-use std::{process::ExitCode, time::Instant};
+use std::{
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use client::{Client, status::ServiceView};
 use deploy_planner::Input;
@@ -18,10 +21,13 @@ use crate::{
         target::Target,
     },
     exit::{Code, Failure},
-    output::{eprint, say, warn_of},
+    output::{eprint, make_room_for_logs, say, warn_of},
     signals::Signals,
     verbs::{deploy::apply::Deploy, inspect::logs},
 };
+
+/// How long the lines of a failed deploy may delay its result.
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn up(
     client: &mut Client,
@@ -35,21 +41,48 @@ pub(super) async fn up(
     let names =
         input.projects.first().filter(|_| dialect == Dialect::Compose).map(|project| project.names.clone());
     let (began, watching) = (Instant::now(), client.clone());
-    let mut exit =
-        std::pin::pin!(first_exit(&watching, &watched, &args.attachment, deploy.release.before.now));
-    let (code, early_exit) = tokio::select! {
-        code = deploy.run() => (code?, None),
-        exit = &mut exit => (Code::Done, Some(exit?)),
-    };
-    if !code.is_deployed() || selected.is_empty() {
-        return Ok(code.into());
-    }
-    let mut lines = args::Logs {
+    let followed = followed(args, &selected, &global.namespace);
+    let lines = || args::Logs {
         timestamps: args.attachment.timestamps,
         style: LogStyle { separates_streams: dialect == Dialect::Compose, ..args.attachment.style },
         docker_names: names.clone(),
-        ..args::Logs::following(followed(args, &selected, &global.namespace), began.elapsed())
+        ..args::Logs::following(followed.iter().map(|key| key.name.clone().into()).collect(), began.elapsed())
     };
+    let printer = &mut logs::Printer::new(&lines());
+    make_room_for_logs();
+    let mut exit =
+        std::pin::pin!(first_exit(&watching, &watched, &args.attachment, deploy.release.before.now));
+    let early_lines = async {
+        // The deploy reports the failures that matter, and the lines are read again after it.
+        let exist = follow::until(&watching, &followed, |all| (all.len() == followed.len()).then_some(()));
+        if !followed.is_empty() && exist.await.is_ok() {
+            let _ = printer.print(client, global, &lines()).await;
+        }
+        std::future::pending().await
+    };
+    let (code, early_exit) = tokio::select! {
+        code = deploy.run() => (code?, None),
+        exit = &mut exit => (Code::Done, Some(exit?)),
+        never = early_lines => never,
+    };
+    if !code.is_deployed() && code != Code::Interrupted {
+        let mut last = args::Logs { follow: false, ..lines() };
+        let rest = async {
+            follow::print_ended_jobs(
+                (client, global, printer),
+                &present(&watching, &followed).await?,
+                &mut last,
+            )
+            .await?;
+            if last.targets.is_empty() { Ok(()) } else { printer.print(client, global, &last).await }
+        };
+        // The services may be deleted, or their nodes gone.
+        let _: Result<Result<(), Failure>, _> = tokio::time::timeout(LAST_LINES_TIMEOUT, rest).await;
+    }
+    if !code.is_deployed() || selected.is_empty() {
+        warn_of_suspension(&args.attachment);
+        return Ok(code.into());
+    }
     let end = async {
         let first = match early_exit {
             Some(first) => first,
@@ -64,20 +97,24 @@ pub(super) async fn up(
     let mut ctrl_c = Signals::ctrl_c()?;
     eprint("following the logs until all containers have ended, or Ctrl-C\n");
     let following = async {
-        follow::print_ended_jobs(client, global, &present(&watching, &selected).await?, &mut lines).await?;
+        let mut lines = lines();
+        follow::print_ended_jobs(
+            (client, global, printer),
+            &present(&watching, &selected).await?,
+            &mut lines,
+        )
+        .await?;
         if lines.targets.is_empty() {
             end.await
         } else {
-            logs::follow_until(client, global, lines, end).await
+            printer.follow_until(client, global, lines, end).await
         }
     };
     let code = tokio::select! {
         ended = following => ended?,
         () = ctrl_c.next() => {
             eprint("\nthe services continue to run; `wharf compose stop` stops them\n");
-            if args.attachment.aborts() {
-                warn_of(&["services without `restart` stay down after a crash until the next `up`"]);
-            }
+            warn_of_suspension(&args.attachment);
             return Ok(Code::Interrupted.into());
         }
     };
@@ -88,6 +125,13 @@ pub(super) async fn up(
         }
     }
     Ok(code)
+}
+
+/// For a command that ends without having stopped its services.
+fn warn_of_suspension(args: &Attachment) {
+    if args.aborts() {
+        warn_of(&["services without `restart` stay down after a crash until the next `up`"]);
+    }
 }
 
 async fn present(client: &Client, keys: &[ServiceKey]) -> Result<Vec<ServiceView>, Failure> {
@@ -108,7 +152,7 @@ fn watched(args: &args::Up, selected: &[ServiceKey], namespace: &model::Name) ->
 }
 
 /// Returns the services whose logs an attached `up` prints.
-fn followed(args: &args::Up, selected: &[ServiceKey], namespace: &model::Name) -> Vec<Target> {
+fn followed(args: &args::Up, selected: &[ServiceKey], namespace: &model::Name) -> Vec<ServiceKey> {
     let Attachment { attach, no_attach, attach_dependencies, .. } = &args.attachment;
     let chosen = if attach.is_empty() { &args.services.named } else { attach };
     let has =
@@ -116,7 +160,7 @@ fn followed(args: &args::Up, selected: &[ServiceKey], namespace: &model::Name) -
     let is_followed = |key: &&ServiceKey| {
         (chosen.is_empty() || *attach_dependencies || has(chosen, key)) && !has(no_attach, key)
     };
-    selected.iter().filter(is_followed).map(|key| key.name.clone().into()).collect()
+    selected.iter().filter(is_followed).cloned().collect()
 }
 
 /// Waits for the first exit that the options take as a reason to stop everything, and returns its code.

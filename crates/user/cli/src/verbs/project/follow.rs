@@ -69,7 +69,9 @@ pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Co
                 project.services.iter().filter(has_logs).map(|found| found.service.key.name.clone().into()),
             );
         }
-        print_ended_jobs(&mut project.client, &project.global, &project.services, &mut own).await?;
+        let printer = &mut logs::Printer::new(&own);
+        print_ended_jobs((&mut project.client, &project.global, printer), &project.services, &mut own)
+            .await?;
         if own.targets.is_empty() {
             return Ok(Code::Done);
         }
@@ -81,15 +83,15 @@ pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Co
     }
     let keys = Vec::from_iter(followed.iter().map(|found| found.service.key.clone()));
     let watching = project.client.clone();
-    logs::follow_until(&mut project.client, &project.global, own, until_ended(&watching, &keys)).await?;
+    let mut printer = logs::Printer::new(&own);
+    printer.follow_until(&mut project.client, &project.global, own, until_ended(&watching, &keys)).await?;
     Ok(Code::Done)
 }
 
 /// Prints the last runs of the jobs of deploys, and removes these from the targets. Their replicas are gone, so a request
 /// for several services has none of their lines.
 pub(super) async fn print_ended_jobs(
-    client: &mut Client,
-    global: &Global,
+    (client, global, printer): (&mut Client, &Global, &mut logs::Printer),
     services: &[ServiceView],
     lines: &mut args::Logs,
 ) -> Result<(), Failure> {
@@ -100,12 +102,12 @@ pub(super) async fn print_ended_jobs(
         if targets.is_empty() {
             continue;
         }
-        match logs::run(client, global, args::Logs { targets, follow: false, ..lines.clone() }).await {
+        match printer.print(client, global, &args::Logs { targets, follow: false, ..lines.clone() }).await {
             // Its node may be gone, which must not hide the other services.
             Err(failure) if !is_only_target && failure.exit_code() != Code::Done => {
                 warn_of(&[&failure.error().message])
             }
-            printed => drop(printed?),
+            printed => printed?,
         }
     }
     Ok(())

@@ -26,66 +26,68 @@ use crate::{
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
     lookup::settle(client, global, &mut args.targets).await;
-    let mut printer = Printer::new(&args, global);
-    printer.print(client, global, &args).await?;
+    Printer::new(&args).print(client, global, &args).await?;
     Ok(Code::Done)
 }
 
-/// Follows logs until `end` completes, and then prints the lines that have not arrived yet.
-pub async fn follow_until<T>(
-    client: &mut Client,
-    global: &Global,
-    args: args::Logs,
-    end: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let mut printer = Printer::new(&args, global);
-    let following = async {
-        printer.print(client, global, &args).await?;
-        std::future::pending().await
-    };
-    let result = tokio::select! {
-        failure = following => return failure,
-        result = end => result?,
-    };
-    let tail = args.tail.filter(|_| printer.newest.is_empty());
-    printer.is_repeating = true;
-    printer.skips_others = tail != args.tail;
-    printer.print(client, global, &args::Logs { follow: false, tail, ..args }).await?;
-    Ok(result)
-}
+/// For each replica and container: the time of a line, and the number of lines with that time.
+type Marks = HashMap<(u64, String), (u64, usize)>;
 
-struct Printer {
-    style: Style,
+/// Prints the answers to several requests, and each line only once.
+pub struct Printer {
     until_ns: u64,
     separates_streams: bool,
-    /// For each replica and container: the time of the last printed line, and the number of lines with that time.
-    newest: HashMap<(u64, String), (u64, usize)>,
-    /// Whether the lines begin with those that were printed before.
-    is_repeating: bool,
+    /// The last printed lines.
+    newest: Marks,
+    /// Those of the earlier requests, up to which the present answer is skipped.
+    repeated: Marks,
     /// Whether containers without a printed line are left out, because `--tail` has hidden their lines.
     skips_others: bool,
 }
 
 impl Printer {
-    fn new(args: &args::Logs, global: &Global) -> Printer {
+    pub fn new(args: &args::Logs) -> Printer {
         Printer {
-            style: Style::new(args, &global.namespace),
             until_ns: args
                 .until
                 .map_or(u64::MAX, |until| until.moment(clock::now()).0.saturating_mul(1_000_000)),
             separates_streams: args.style.separates_streams,
-            newest: HashMap::new(),
-            is_repeating: false,
+            newest: Marks::new(),
+            repeated: Marks::new(),
             skips_others: false,
         }
     }
 
-    async fn print(
+    /// Follows logs until `end` completes, and then prints the lines that have not arrived yet.
+    pub async fn follow_until<T>(
+        &mut self,
+        client: &mut Client,
+        global: &Global,
+        args: args::Logs,
+        end: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let following = async {
+            self.print(client, global, &args).await?;
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            failure = following => return failure,
+            result = end => result?,
+        };
+        let tail = args.tail.filter(|_| self.newest.is_empty());
+        self.skips_others = tail != args.tail;
+        self.print(client, global, &args::Logs { follow: false, tail, ..args }).await?;
+        Ok(result)
+    }
+
+    pub async fn print(
         &mut self,
         client: &mut Client,
         global: &Global,
         args: &args::Logs,
     ) -> Result<(), Failure> {
+        self.repeated.clone_from(&self.newest);
+        let style = &Style::new(args, &global.namespace);
         let mut request = request(global, args)?;
         // Nodes would count the lines after the period too.
         let tail_of_period = request.tail.take_if(|_| args.until.is_some() && !args.follow);
@@ -103,37 +105,31 @@ impl Printer {
         };
         let mut lines = LogStream::start(client, request, Some(lines));
         if !args.follow {
-            return read(lines, self.until_ns, tail, |line| self.line(line)).await;
+            return read(lines, self.until_ns, tail, |line| self.line(style, line)).await;
         }
         while let Some(line) = next_line(&mut lines).await? {
-            self.line(&line)?;
+            self.line(style, &line)?;
         }
         Ok(())
     }
 
-    fn line(&mut self, line: &v1::LogLine) -> Result<(), Failure> {
+    fn line(&mut self, style: &Style, line: &v1::LogLine) -> Result<(), Failure> {
         let origin = (line.replica, line.container.clone());
-        let is_new = match self.newest.get_mut(&origin) {
-            None if self.is_repeating => !self.skips_others,
-            Some((at, count)) if self.is_repeating && line.unix_ns == *at => {
+        let is_new = match self.repeated.get_mut(&origin) {
+            None => !self.skips_others,
+            Some((at, count)) if line.unix_ns == *at => {
                 std::mem::replace(count, count.saturating_sub(1)) == 0
             }
-            Some((at, _)) if self.is_repeating => line.unix_ns > *at,
-            Some((at, count)) if line.unix_ns == *at => {
-                *count += 1;
-                true
-            }
-            Some(_) | None => {
-                self.newest.insert(origin, (line.unix_ns, 1));
-                true
-            }
+            Some((at, _)) => line.unix_ns > *at,
         };
         if !is_new || line.unix_ns >= self.until_ns {
             return Ok(());
         }
+        let (at, count) = self.newest.entry(origin).or_default();
+        (*at, *count) = (line.unix_ns, if *at == line.unix_ns { *count + 1 } else { 1 });
         match self.separates_streams && line.stream() == v1::OutputStream::Stderr {
-            true => write_raw(std::io::stderr().lock(), &self.style.render(line)),
-            false => print_raw(&self.style.render(line)),
+            true => write_raw(std::io::stderr().lock(), &style.render(line)),
+            false => print_raw(&style.render(line)),
         }
     }
 }
