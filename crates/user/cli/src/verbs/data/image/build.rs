@@ -120,8 +120,7 @@ impl BuildPlan {
         let others = same.flat_map(|other| &other.published).filter(|name| **name != tagged(&build.image));
         let mut with_tags = build.clone();
         with_tags.options.extend(others.map(|name| format!("--tag={name}")));
-        with_tags.options.extend((self.request.is_quiet && !is_quiet()).then(|| "--quiet".to_owned()));
-        let image = builder.build(&with_tags, own.path()).await?;
+        let image = builder.build(&with_tags, own.path(), self.request.is_quiet || is_quiet()).await?;
         let way = Way::of(builder, build, &image, self.request.defers_first_pushes);
         let partial = match &way {
             Way::Known(manifest) => {

@@ -1,6 +1,7 @@
 //! The programs that build images: Docker, Podman and Buildah.
 
 use std::{
+    fs::File,
     io,
     path::{Path, PathBuf},
     process::Stdio,
@@ -122,8 +123,8 @@ impl Builder {
         })
     }
 
-    /// Builds an image. `folder` is for temporary files.
-    pub async fn build(self, build: &Build, folder: &Path) -> Result<BuiltImage, Failure> {
+    /// Builds an image. `folder` is for temporary files. Hidden output is printed only after a failure.
+    pub async fn build(self, build: &Build, folder: &Path, is_hidden: bool) -> Result<BuiltImage, Failure> {
         let (id_file, random) = (folder.join("id"), new_upload()?);
         let own_tag = self.is_docker().then(|| DockerTag(format!("wharf-build:{random}")));
         let mut command = Command::new(self.program());
@@ -137,8 +138,7 @@ impl Builder {
         command
             .args(["--tag", &build.image, "--iidfile"])
             .arg(&id_file)
-            .args(own_tag.iter().map(|DockerTag(name)| format!("--tag={name}")))
-            .args(is_quiet().then_some("--quiet"));
+            .args(own_tag.iter().map(|DockerTag(name)| format!("--tag={name}")));
         match &build.dockerfile {
             Dockerfile::Default => {}
             Dockerfile::File(path) => {
@@ -154,8 +154,18 @@ impl Builder {
         // Attestations contain the time of the build.
         command.envs(&build.environment).env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
         command.args(self.options(build)).arg("--").arg(&build.context);
-        command.stdout(if is_quiet() { Stdio::null() } else { io::stderr().into() });
-        self.run(command, "build", build).await?;
+        let log = folder.join("output");
+        if is_hidden {
+            let file = File::create(&log).or_cannot("write", &log)?;
+            command.stdout(file.try_clone().or_cannot("write", &log)?).stderr(file);
+        } else {
+            command.stdout(io::stderr());
+            pipe_for_masks(&mut command);
+        }
+        if let Err(failure) = self.run(command, "build", build).await {
+            report(&String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()));
+            return Err(failure);
+        }
         let id = std::fs::read_to_string(&id_file).or_cannot("read", &id_file)?.trim().to_owned();
         Ok(BuiltImage { id, own_tag })
     }
@@ -172,6 +182,7 @@ impl Builder {
             }
         };
         command.stdout(Stdio::null());
+        pipe_for_masks(&mut command);
         self.run(command, "export", build).await?;
         Ok(archive)
     }
@@ -198,6 +209,7 @@ impl Builder {
     pub async fn publish(self, build: &Build, name: &str) -> Result<(), Failure> {
         let mut command = Command::new(self.program());
         command.arg("push").args(is_quiet().then_some("--quiet")).args(["--", name]).stdout(io::stderr());
+        pipe_for_masks(&mut command);
         self.run(command, "push", build).await
     }
 
@@ -220,10 +232,6 @@ impl Builder {
             // Ctrl-C must not reach them before `Running` has ended their containers.
             command.process_group(0);
         }
-        // Builders print their steps with the values of variables. Without stored ones, they keep the terminal.
-        if masks::hides_any() {
-            command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        }
         let ended = match command.stdin(Stdio::null()).spawn() {
             Ok(mut child) => {
                 let (out, errors) = (relay(child.stdout.take(), eprint), relay(child.stderr.take(), report));
@@ -240,6 +248,13 @@ impl Builder {
             Ok(status) => Err(failure.because(format!("{} failed with {status}", self.program()))),
             Err(error) => Err(failure.caused_by(error)),
         }
+    }
+}
+
+/// Builders print their steps with the values of variables. Without stored ones, they keep the terminal.
+fn pipe_for_masks(command: &mut Command) {
+    if masks::hides_any() {
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
     }
 }
 
