@@ -13,6 +13,14 @@ printf '[storage]\ndriver="vfs"\ngraphroot="/srv/store"\nrunroot="/run/store"\n'
 printf 'FROM scratch\nCOPY busybox large /\nCOPY page /\nSTOPSIGNAL SIGKILL\nCMD ["/busybox", "sleep", "inf"]\n' >Dockerfile
 echo 'services: {web: {build: ., x-wharf: {update: {watch: 0s}}}}' >compose.yaml"#;
 
+/// The base has the same result as an earlier build, and the argument is no change of the sources.
+const ON_A_BASE: &str = r#"
+mkdir /srv/based; cd /srv/based; cp /bin/busybox .; echo from the base >page
+printf 'FROM scratch\nCOPY busybox page /\n' >Dockerfile; printf 'FROM base\nARG A\n' >App
+echo 'services: {twin: {build: .}, base: {build: ., profiles: [x]}, app: {command: [/busybox, cat, /page],
+  build: {context: ., dockerfile: App, tags: [further], additional_contexts: {base: "service:base"}}}}' >compose.yaml
+wharf compose build --build-arg A=1; wharf compose run --rm app; podman images"#;
+
 fn check(builder: &str, engine: &str) {
     let cluster = Cluster::start();
     let sh = |script: &str| {
@@ -57,6 +65,11 @@ fn check(builder: &str, engine: &str) {
         assert_eq!(deploy("echo first >page").trim(), "1 first 7");
         assert!(sh("cat /srv/log").contains("Docker compresses"));
         assert_eq!(deploy("echo second >page").trim(), "0 second 8");
+    }
+    if builder == "podman" {
+        let output = sh(ON_A_BASE);
+        assert!(output.contains("from the base") && output.contains("localhost/further"), "{output}");
+        assert!(!output.contains("differ from those"), "{output}");
     }
     let images = sh("$BUILDER images");
     assert!(!images.contains("127.0.0.1") && !images.contains("wharf-build"), "{images}");

@@ -41,6 +41,8 @@ pub enum Tag {
     UnknownInputs,
     SameInputs,
     OtherInputs,
+    /// The same, but for the arguments of `compose build --build-arg`.
+    OtherArguments,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,9 +77,10 @@ pub fn plan(builds: &[(&Build, &Facts)], wanted: Wanted) -> Plan {
         });
     }
     // The builder needs the base on this machine.
-    for (index, (_, facts)) in builds.iter().enumerate().rev() {
+    for (index, (build, facts)) in builds.iter().enumerate().rev() {
         for base in &facts.bases {
-            if plan.steps[index] == Step::Build && matches!(plan.steps[*base], Step::Reuse(_)) {
+            let is_needed = matches!(plan.steps[*base], Step::Reuse(_)) || build.builds_on(builds[*base].0);
+            if plan.steps[index] == Step::Build && is_needed {
                 plan.steps[*base] = Step::Build;
             }
         }
@@ -111,6 +114,11 @@ fn name_of(option: &str) -> &str {
 /// Whether an option of a builder is an input. The others concern its cache, or name things of this machine.
 pub fn is_input(option: &str) -> bool {
     ["--target", "--platform", "--label", "--add-host", "--network"].contains(&name_of(option))
+}
+
+/// Returns the inputs that an image of `compose build --build-arg` records. They tell its sources, and equal no others.
+pub fn with_other_arguments(inputs: &Digest) -> Digest {
+    Digest::of(format!("{inputs} with other arguments").as_bytes())
 }
 
 /// Whether an image with the same inputs may take the place of a build.

@@ -263,7 +263,13 @@ impl Declared {
     /// Removes the builds of those images in `before` that no container needs any more.
     fn skip_unused_builds(&mut self, before: &BTreeSet<String>) {
         let used = self.images();
-        self.retain_builds(|build| used.contains(&build.image) || !before.contains(&build.image));
+        let is_base = |base: &Build| self.builds().any(|(_, build)| build.builds_on(base));
+        let bases = Vec::from_iter(
+            self.builds().filter(|(_, build)| is_base(build)).map(|(_, build)| build.image.clone()),
+        );
+        self.retain_builds(|build| {
+            used.contains(&build.image) || !before.contains(&build.image) && !bases.contains(&build.image)
+        });
     }
 
     /// Keeps the wanted builds, and those whose images they build on.
@@ -271,8 +277,7 @@ impl Declared {
         for project in &mut self.projects {
             let mut kept: Vec<Build> = Vec::new();
             while let Some(build) = project.builds.pop() {
-                let mut options = kept.iter().flat_map(|later| &later.options);
-                if is_wanted(&build) || options.any(|option| option.ends_with(&build.image)) {
+                if is_wanted(&build) || kept.iter().any(|later| later.builds_on(&build)) {
                     kept.insert(0, build);
                 }
             }

@@ -12,6 +12,7 @@ use model::pushed_image::{CLUSTER_REGISTRY, split_registry};
 
 use super::draft::Draft;
 use super::field::Field;
+use super::translation::IMAGE_CONTEXT;
 use super::workloads::Workload;
 use super::{Build, Context, Dockerfile, PullLimit, names};
 use crate::FileError;
@@ -26,29 +27,61 @@ pub(super) struct Images<'a> {
 impl<'a> Images<'a> {
     pub(super) fn of(context: &'a Context<'a>) -> Images<'a> {
         let mut images = Images { builds: Vec::new(), built: BTreeMap::new(), context };
-        for service in context.root.map("services") {
-            let Some(build) = service.get("build").filter(|build| is_built(context, service, *build)) else {
-                continue;
-            };
-            let written = images.written_name(service);
-            let in_cluster = |path: &str| format!("{CLUSTER_REGISTRY}/{}/{path}", context.namespace);
-            let image = match service.text_at("image").map(split_registry) {
-                Some((None | Some(CLUSTER_REGISTRY), _)) => written.clone(),
-                Some((Some(_), path)) => in_cluster(with_tag(path).as_str()),
-                None => {
-                    let own =
-                        context.workloads.of_service(service.key).filter(|own| own.owner.key == service.key);
-                    let name =
-                        own.map_or_else(|| names::label_or_unnamed(service.key), |own| own.name.clone());
-                    in_cluster(&format!("{name}:latest"))
-                }
-            };
-            if let Entry::Vacant(first) = images.built.entry(with_tag(&written)) {
-                first.insert(image.clone());
-                images.builds.push(read(context, service, build, image));
-            }
-        }
+        context.root.map("services").for_each(|service| images.add(service, &mut Vec::new()));
         images
+    }
+
+    /// Adds the build of a service after those that it builds on. `waiting` are the services that build on it.
+    fn add(&mut self, service: Field<'a>, waiting: &mut Vec<&'a str>) {
+        let context = self.context;
+        let Some(build) = service.get("build").filter(|build| is_built(context, service, *build)) else {
+            return;
+        };
+        let written = self.written_name(service);
+        let in_cluster = |path: &str| format!("{CLUSTER_REGISTRY}/{}/{path}", context.namespace);
+        let image = match service.text_at("image").map(split_registry) {
+            Some((None | Some(CLUSTER_REGISTRY), _)) => written.clone(),
+            Some((Some(_), path)) => in_cluster(with_tag(path).as_str()),
+            None => {
+                let own =
+                    context.workloads.of_service(service.key).filter(|own| own.owner.key == service.key);
+                let name = own.map_or_else(|| names::label_or_unnamed(service.key), |own| own.name.clone());
+                in_cluster(&format!("{name}:latest"))
+            }
+        };
+        let Entry::Vacant(first) = self.built.entry(with_tag(&written)) else { return };
+        first.insert(image.clone());
+        let mut own = read(context, service, build, image);
+        waiting.push(service.key);
+        for entry in build.map("additional_contexts") {
+            let Some(name) = entry.text().and_then(|text| text.strip_prefix("service:")) else { continue };
+            let base = self.base(entry, name, waiting);
+            own.options
+                .extend(base.map(|image| format!("--build-context={}{IMAGE_CONTEXT}{image}", entry.key)));
+        }
+        waiting.pop();
+        self.builds.push(own);
+    }
+
+    /// Returns the image of the service that an entry of `additional_contexts` names. Its profile need not be active.
+    fn base(&mut self, entry: Field<'a>, name: &str, waiting: &mut Vec<&'a str>) -> Option<String> {
+        let Context { root, inactive, .. } = self.context;
+        let Some(base) = root.map("services").chain(inactive.entries()).find(|service| service.key == name)
+        else {
+            entry.refuse(format!("the project has no service `{name}`"), "");
+            return None;
+        };
+        if waiting.contains(&name) {
+            let cycle = waiting.join(" -> ");
+            entry.refuse(
+                format!("images are built on each other: {cycle} -> {name}"),
+                "remove one of the contexts",
+            );
+            return None;
+        }
+        self.add(base.with_report_of(entry), waiting);
+        let written = self.written_name(base);
+        Some(self.built.get(&with_tag(&written)).unwrap_or(&written).clone())
     }
 
     /// Returns the name of the service's image under Docker.
@@ -168,6 +201,7 @@ fn read(context: &Context<'_>, service: Field<'_>, build: Field<'_>, image: Stri
         service,
         image,
         published,
+        tags: build.words("tags").map(|(_, name)| with_tag(name)).collect(),
         is_always_built,
         is_reused,
         context: folder,
@@ -201,19 +235,15 @@ fn options(build: Field<'_>) -> Vec<String> {
         build.words("extra_hosts").map(|(_, entry)| format!("--add-host={}", entry.replacen('=', ":", 1))),
     );
     for (key, option) in [("labels", "label"), ("additional_contexts", "build-context"), ("ssh", "ssh")] {
-        options.extend(build.map(key).map(|entry| match entry.text().filter(|value| !value.is_empty()) {
-            Some(value) => format!("--{option}={}={value}", entry.key),
-            None => format!("--{option}={}", entry.key),
+        let names_service = |entry: &Field<'_>| {
+            key == "additional_contexts" && entry.text().is_some_and(|it| it.starts_with("service:"))
+        };
+        options.extend(build.map(key).filter(|entry| !names_service(entry)).map(|entry| {
+            match entry.text().filter(|value| !value.is_empty()) {
+                Some(value) => format!("--{option}={}={value}", entry.key),
+                None => format!("--{option}={}", entry.key),
+            }
         }));
-    }
-    for entry in build
-        .map("additional_contexts")
-        .filter(|entry| entry.text().is_some_and(|v| v.starts_with("service:")))
-    {
-        entry.refuse(
-            "wharf cannot build one service from the image of another",
-            "use a stage of one Dockerfile",
-        );
     }
     for limit in build.map("ulimits") {
         let part = |key: &str| limit.node.text().or_else(|| limit.text_at(key)).unwrap_or_default();

@@ -12,6 +12,9 @@ use model::{Declaration, Name, ServiceDeclaration, ServiceKey};
 use super::{Fault, Folders, OwnFolder, Relatives};
 use crate::LocalFiles;
 
+/// Precedes the name of an image in the option for a further context.
+pub(super) const IMAGE_CONTEXT: &str = "=docker-image://";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translation {
     /// The name of the project under Docker.
@@ -105,6 +108,8 @@ pub struct Build {
     pub image: String,
     /// The name in the `image` of the service, which `pull` and `push` look for in a registry.
     pub published: Option<String>,
+    /// The further names that the image gets on this machine.
+    pub tags: Vec<String>,
     /// Whether the file asks for a build in each deploy, and not only for a missing image.
     pub is_always_built: bool,
     /// `x-wharf.builds: reuse`: an image of the cluster with the same inputs takes the place of the build.
@@ -120,6 +125,25 @@ pub struct Build {
     pub environment: BTreeMap<String, String>,
     /// The position of `build`.
     pub at: Place,
+}
+
+impl Build {
+    /// Whether `additional_contexts` names the image of another build, which the builder then needs.
+    pub fn builds_on(&self, base: &Build) -> bool {
+        self.options.iter().any(|option| base.is_named_by(option))
+    }
+
+    /// Makes the contexts that are the image of another build refer to it by another name.
+    pub fn rename_base(&mut self, base: &Build, name: &str) {
+        for option in self.options.iter_mut().filter(|option| base.is_named_by(option)) {
+            option.replace_range(option.len() - base.image.len().., name);
+        }
+    }
+
+    /// Whether an option of another build makes this image one of its contexts.
+    pub fn is_named_by(&self, option: &str) -> bool {
+        option.strip_suffix(&self.image).is_some_and(|start| start.ends_with(IMAGE_CONTEXT))
+    }
 }
 
 /// Leaves out the arguments and the variables.

@@ -198,3 +198,32 @@ fn manual_lists_all_keys_and_has_valid_examples() {
     let example = introduction.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     translate(&project_files(), example).unwrap_or_else(|errors| panic!("{errors}"));
 }
+
+#[test]
+fn bases_are_built_first_also_in_inactive_profiles_and_cycles_are_refused() {
+    let project = |of_base: &str| {
+        let app = "app: {build: {context: ., tags: [a], additional_contexts: {b: 'service:base'}}}";
+        translate(
+            &project_files(),
+            &format!("services: {{{app}, base: {{profiles: [x], build: {{context: ., {of_base}}}}}}}"),
+        )
+    };
+    let [base, app] = &project("").unwrap().builds[..] else { panic!("two builds") };
+    assert!(app.builds_on(base) && !base.builds_on(app));
+    assert_eq!(app.options, ["--build-context=b=docker-image://wharf.internal/project/base:latest"]);
+    assert_eq!(app.tags, ["a:latest"]);
+    let cycle = project("additional_contexts: {a: 'service:app'}").unwrap_err().to_string();
+    assert!(cycle.contains("app -> base -> app"), "{cycle}");
+}
+
+#[test]
+fn pulls_are_limited_only_if_all_users_of_an_image_say_so() {
+    let policies = [("a:1", "missing"), ("b:1", "never"), ("c", "missing"), ("d:1", "missing"), ("d:1", "")];
+    let services = policies
+        .iter()
+        .enumerate()
+        .map(|(at, (image, policy))| format!("s{at}: {{image: '{image}', pull_policy: '{policy}'}}"));
+    let text = format!("services: {{{}}}", Vec::from_iter(services).join(", "));
+    let limits = translate(&project_files(), &text).unwrap().limited_pulls;
+    assert_eq!(format!("{limits:?}"), r#"{"a:1": Missing, "b:1": Never}"#);
+}

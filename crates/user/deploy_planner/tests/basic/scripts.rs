@@ -40,6 +40,7 @@ fn build(text: &str) -> (Build, Facts) {
         service: name.to_owned(),
         image: name.to_owned(),
         published: None,
+        tags: Vec::new(),
         is_always_built: false,
         is_reused: false,
         context: "/project".to_owned(),
@@ -61,6 +62,11 @@ fn build(text: &str) -> (Build, Facts) {
             "remote" => facts.obstacle = Some("its context is remote".to_owned()),
             "around-web" => facts.enclosed = Some("web".to_owned()),
             "from-first" => facts.bases.push(0),
+            "on-base" => {
+                facts.bases.push(0);
+                build.options.push("--build-context=base=docker-image://base".to_owned());
+            }
+            "with-arguments" => facts.tag = Tag::OtherArguments,
             "of-588be823" => facts.was_always_built = true,
             option if option.starts_with("--") => build.options.push(option.to_owned()),
             _ => panic!("{word:?} is no fact of a build"),

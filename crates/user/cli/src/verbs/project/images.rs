@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{display::short_digest, levels::require_level, nodes};
-use compose::PullLimit;
+use compose::{Build, PullLimit};
 use deploy_planner::{Declared, Dependencies, Deployed, Input, Needs, builds::Wanted};
 use model::{FeatureLevel, PulledImage};
 use proto::v1;
@@ -50,7 +50,7 @@ pub(super) async fn pull(
     let mut sources = BTreeMap::from_iter(
         containers.map(|container| (&container.image.reference, container.image.reference.clone())),
     );
-    for (_, build) in input.builds() {
+    for build in own_builds(&input) {
         match build.published.as_ref().filter(|_| !args.ignore_buildable) {
             Some(published) => sources.insert(&build.image, PulledImage::in_registry(published)),
             None => sources.remove(&build.image),
@@ -107,8 +107,7 @@ pub(super) async fn build(
     }
     for build in declared.builds_mut() {
         // Scripts go on to use a named image on this machine.
-        build.is_reused &= build.published.is_none();
-        build.args.extend(values.iter().cloned());
+        build.is_reused &= build.published.is_none() && build.tags.is_empty() && values.is_empty();
         build.options.extend(options.iter().cloned());
     }
     if input.builds().next().is_none() {
@@ -117,7 +116,8 @@ pub(super) async fn build(
     }
     let (client, nothing) = (&mut connect(global).await?, Deployed::default());
     let request = build::Request { wanted: Wanted::Tagged, ..Default::default() };
-    let plan = build::BuildPlan::of(client, (&declared, &nothing), &Default::default(), request).await?;
+    let mut plan = build::BuildPlan::of(client, (&declared, &nothing), &Default::default(), request).await?;
+    plan.add_arguments(&values);
     build::interruptible(plan.execute(client, &mut declared, &nothing)).await?;
     if args.push { publish(&input, Err).await } else { Ok(Code::Done) }
 }
@@ -138,13 +138,22 @@ pub(super) async fn push(
     publish(&input, on_failure).await
 }
 
+/// Iterates over the builds of the selected services, without those that are only their bases.
+fn own_builds(input: &Input) -> impl Iterator<Item = &Build> {
+    let used = input.images();
+    let is_base = |base: &Build| input.builds().any(|(_, build)| build.builds_on(base));
+    input.builds().map(|(_, build)| build).filter(move |build| used.contains(&build.image) || !is_base(build))
+}
+
 async fn publish(
     input: &Input,
     on_failure: impl Fn(Failure) -> Result<(), Failure>,
 ) -> Result<Code, Failure> {
-    for (_, build) in input.builds() {
-        let Some(name) = &build.published else { continue };
-        build::publish(build, name).await.or_else(&on_failure)?;
+    for build in own_builds(input) {
+        // Like Docker, it pushes nothing for a service without `image`.
+        for name in build.published.iter().flat_map(|name| [name].into_iter().chain(&build.tags)) {
+            build::publish(build, name).await.or_else(&on_failure)?;
+        }
     }
     Ok(Code::Done)
 }

@@ -97,9 +97,9 @@ pub(super) const SECTIONS: &[Section] = &[
     ] },
     Section { title: "build", paths: &["services.*.build"], rows: &[
         ("context dockerfile dockerfile_inline args target labels", Supported),
-        ("additional_contexts cache_from cache_to no_cache pull", Translated("passed to the builder. A context `service:NAME` is an error")),
+        ("additional_contexts cache_from cache_to no_cache pull", Translated("passed to the builder. A context `service:NAME` is the image of that service, which is built first")),
         ("network extra_hosts shm_size ulimits secrets ssh", Supported),
-        ("tags", Ignored("the image gets only the name that the service uses")),
+        ("tags", Translated("further names of the image on your machine, which `compose push` pushes too")),
         ("platforms", Ignored("the image is built for the `platform` of the service, or else for that of your machine, or of the nodes if none has yours. For several, push the image yourself and use `--no-build`")),
         ("provenance sbom", Ignored("the cluster stores no attestations")),
         ("no_cache_filter", Ignored("the builder uses its cache for all stages")),

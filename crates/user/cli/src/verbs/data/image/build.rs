@@ -76,12 +76,13 @@ impl BuildPlan {
         let store = Arc::new(Store::create("wharf-build-")?);
         // All images are built before the first push, so that a failed build leaves the cluster as it is.
         let mut built: Vec<(&Planned, Vec<u8>, Option<Digest>)> = Vec::new();
+        let mut bases = Vec::new();
         for planned in &self.builds {
             let (manifest, of_faster_job) =
                 match built.iter().find(|(earlier, ..)| has_same_result(&earlier.build, &planned.build)) {
                     Some((_, manifest, of_faster_job)) => (manifest.clone(), of_faster_job.clone()),
                     None => (
-                        self.build(client, &store, planned, &mut result.first_pushes).await?,
+                        self.build(client, &store, planned, &mut bases, &mut result.first_pushes).await?,
                         built_meanwhile(client, planned, self.request.wanted).await?,
                     ),
                 };
@@ -104,23 +105,33 @@ impl BuildPlan {
         Ok(result)
     }
 
-    /// Returns the manifest of the new image. Each of its parts is then in the store or in the cluster.
-    async fn build(
-        &self,
+    /// Returns the manifest of the new image. Each of its parts is then in the store or in the cluster. `bases` are the
+    /// images that later builds name as contexts.
+    async fn build<'a>(
+        &'a self,
         client: &Client,
         store: &Arc<Store>,
         Planned { namespace, build, .. }: &Planned,
+        bases: &mut Vec<(Vec<&'a Build>, BuiltImage)>,
         first_pushes: &mut Vec<FirstPush>,
     ) -> Result<Vec<u8>, Failure> {
         let (builder, name) = (self.builder(build).await?, name_in_cluster(namespace, &build.image)?);
         say(format_args!("building {} with {}", build.image.bold(), builder.program()));
         let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
-        // Scripts go on to use these names with `docker push` or `compose push`.
-        let same = self.builds.iter().map(|other| &other.build).filter(|other| has_same_result(other, build));
-        let others = same.flat_map(|other| &other.published).filter(|name| **name != tagged(&build.image));
-        let mut with_tags = build.clone();
-        with_tags.options.extend(others.map(|name| format!("--tag={name}")));
-        let image = builder.build(&with_tags, own.path(), self.request.is_quiet || is_quiet()).await?;
+        let all = || self.builds.iter().map(|other| &other.build);
+        let same = Vec::from_iter(all().filter(|other| has_same_result(other, build)));
+        let is_base = same.iter().any(|base| all().any(|later| later.builds_on(base)));
+        let mut local = build.clone();
+        // Another job on the same engine can move the name of a base.
+        for (named, image) in bases.iter() {
+            named.iter().for_each(|base| local.rename_base(base, image.reference()));
+        }
+        // Scripts go on to use the other names with `docker push` or `compose push`.
+        let others = same.iter().flat_map(|other| other.published.iter().chain(&other.tags));
+        local
+            .options
+            .extend(others.filter(|name| **name != tagged(&build.image)).map(|name| format!("--tag={name}")));
+        let image = builder.build(&local, own.path(), self.request.is_quiet || is_quiet()).await?;
         let way = Way::of(builder, build, &image, self.request.defers_first_pushes);
         let partial = match &way {
             Way::Known(manifest) => {
@@ -137,12 +148,15 @@ impl BuildPlan {
             None => load_only(store, &builder.export(build, &image, own.path()).await?, &name)?,
         };
         exported::remember(&build.image, &image.id, &manifest);
-        let names = (build.image.clone(), name);
-        first_pushes.extend((way == Way::WholeBeforeFirstPush).then(|| FirstPush {
-            builder,
-            image: image.untagged(),
-            names,
-        }));
+        if is_base {
+            bases.push((same, image));
+        } else if way == Way::WholeBeforeFirstPush {
+            first_pushes.push(FirstPush {
+                builder,
+                image: image.untagged(),
+                names: (build.image.clone(), name),
+            });
+        }
         Ok(manifest)
     }
 }
@@ -191,6 +205,7 @@ fn has_same_result(one: &Build, other: &Build) -> bool {
         service: _,
         image: _,
         published: _,
+        tags: _,
         is_always_built: _,
         is_reused: _,
         at: _,

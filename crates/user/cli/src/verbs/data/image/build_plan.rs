@@ -83,8 +83,11 @@ impl BuildPlan {
                         && depends_on(project, other, &build)
                 };
                 let enclosed = project.builds.iter().find(is_enclosed).map(|other| other.service.clone());
+                let bases =
+                    plan.builds.iter().enumerate().filter(|(_, earlier)| build.builds_on(&earlier.build));
                 let facts = Facts {
                     tag,
+                    bases: bases.map(|(index, _)| index).collect(),
                     enclosed,
                     was_always_built: was_always_built(project, deployed),
                     ..Facts::default()
@@ -112,6 +115,16 @@ impl BuildPlan {
         Ok(BuildPlan { warnings: decided.warnings, ..plan })
     }
 
+    /// Adds the values of `--build-arg` to all builds.
+    pub fn add_arguments(&mut self, values: &[(String, String)]) {
+        for Planned { build, inputs, .. } in &mut self.builds {
+            if values.iter().any(|(name, value)| build.args.get(name) != Some(value)) {
+                build.args.extend(values.iter().cloned());
+                *inputs = inputs.as_ref().map(builds::with_other_arguments);
+            }
+        }
+    }
+
     pub(super) async fn builder(&self, build: &Build) -> Result<Builder, Failure> {
         self.builder.get_or_try_init(|| Builder::find(&build.service)).await.copied()
     }
@@ -124,6 +137,19 @@ impl BuildPlan {
     ) -> Result<(), Failure> {
         let mut explicit = build.clone();
         explicit.options.extend(platform_option(&build.options, "", &[OWN_ARCHITECTURE]));
+        let contexts = Vec::from_iter(facts.bases.iter().map(|base| &self.builds[*base]));
+        let named = explicit
+            .options
+            .extract_if(.., |option| contexts.iter().any(|base| base.build.is_named_by(option)));
+        let named = Vec::from_iter(named);
+        let mut all = named.concat();
+        for base in contexts {
+            let Some(of_base) = &base.inputs else {
+                facts.obstacle = Some(format!("the inputs of {} are unknown", base.build.service));
+                return Ok(());
+            };
+            all += &of_base.to_string();
+        }
         let (own, sources) = match tokio::task::block_in_place(|| inputs::hash(&explicit)) {
             Ok(hashed) => hashed,
             Err(error) => {
@@ -132,8 +158,11 @@ impl BuildPlan {
             }
         };
         facts.obstacle = sources.is_remote.then(|| "its Dockerfile adds a remote source".to_owned());
-        let (mut all, mut pulled) = (own.to_string(), Vec::new());
-        for base in sources.images.iter().map(|name| tagged(name)) {
+        all += &own.to_string();
+        let mut pulled = Vec::new();
+        let is_context =
+            |name: &str| named.iter().any(|option| option.starts_with(&format!("--build-context={name}=")));
+        for base in sources.images.iter().filter(|name| !is_context(name)).map(|name| tagged(name)) {
             if let Some(index) = self.builds.iter().position(|it| it.build.published.as_ref() == Some(&base))
             {
                 facts.bases.push(index);
@@ -163,6 +192,12 @@ impl BuildPlan {
         facts.tag = found
             .tag_differs
             .map_or(facts.tag, |differs| if differs { Tag::OtherInputs } else { Tag::SameInputs });
+        if facts.tag == Tag::OtherInputs
+            && find_build(client, &name, &builds::with_other_arguments(inputs)).await?.tag_differs
+                == Some(false)
+        {
+            facts.tag = Tag::OtherArguments;
+        }
         if let Some((_, base)) = pulled.iter().find(|(age, _)| age.0 < found.age_ms) {
             facts.obstacle = Some(format!("this machine has a newer {base}"));
         }
@@ -184,6 +219,9 @@ impl BuildPlan {
                 }
                 (Step::Build, None, Tag::OtherInputs) => {
                     (Some(Digest::of_hash([0; 32])), Some("whose sources have changed"))
+                }
+                (Step::Build, None, Tag::OtherArguments) => {
+                    (Some(Digest::of_hash([0; 32])), Some("without the arguments of its last build"))
                 }
                 (Step::Build, None, _) => (None, Some("so changed sources are not shown")),
             };
