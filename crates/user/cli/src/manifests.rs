@@ -17,7 +17,7 @@ use std::{
 };
 
 use client::text::count;
-use compose::Translation;
+use compose::{Reading, Translation};
 use deploy_planner::{Input, Needs};
 use manifest::{Errors, Inputs, Manifests, Source, Style, TargetNamespace};
 use model::{Name, value_set::MAX_SET_BYTES};
@@ -97,11 +97,11 @@ pub async fn load_project(
     global: &Global,
     project: &ProjectFiles,
     services: &[Target],
+    reading: Reading,
 ) -> Result<compose::Project, Failure> {
-    Projects::only(global, project, services)
-        .await?
-        .load()
-        .map_err(|errors| invalid(&errors, projects::FORMAT))
+    let mut projects = Projects::only(global, project, services).await?;
+    projects.reading = reading;
+    projects.load().map_err(|errors| invalid(&errors, projects::FORMAT))
 }
 
 fn input(

@@ -5,18 +5,19 @@ use serde_json::{Map, Value as Json};
 use crate::{Node, Project, Value};
 
 /// The keys whose values are numbers or booleans. All other scalars are texts.
-const TYPED: &str = "target replicas scale retries parallelism max_attempts max_failure_ratio max_replicas_per_node \
-    count cpus cpu_shares pids pids_limit soft hard priority oom_score_adj init privileged read_only stdin_open tty \
-    required restart external internal attachable enable_ipv6 disable create_host_path nocopy no_cache pull";
+const TYPED: &str = "replicas scale retries parallelism max_attempts max_failure_ratio max_replicas_per_node count cpus \
+    cpu_shares pids pids_limit priority gw_priority weight context_size oom_score_adj init privileged read_only \
+    stdin_open tty required external internal attachable enable_ipv6 disable create_host_path nocopy no_cache pull \
+    use_api_socket initial_sync";
 
-/// The maps whose keys the user chooses.
-const FREE: [&str; 7] = ["environment", "labels", "annotations", "args", "sysctls", "driver_opts", "options"];
+/// The maps of texts whose keys the user chooses.
+const FREE: &str = "environment labels annotations args sysctls driver_opts options aux_addresses";
 
 impl Project {
     pub fn canonical(&self) -> Json {
         let mut document = Map::from_iter([("name".to_owned(), self.name.as_str().into())]);
         for (section, node) in self.root.entries().filter(|(key, _)| !["name", "version"].contains(key)) {
-            let mut value = write(section, node);
+            let mut value = self.write(&[section], node);
             if ["networks", "volumes", "configs", "secrets"].contains(&section) {
                 for (key, resource) in value.as_object_mut().into_iter().flatten() {
                     self.complete(key, resource);
@@ -39,6 +40,29 @@ impl Project {
         if resource.contains_key("environment") {
             resource.shift_remove("content");
         }
+        // Docker would pass it to the driver.
+        let options = resource.get_mut("driver_opts").and_then(Json::as_object_mut);
+        if let Some(mark) = options.and_then(|options| options.shift_remove("x-relative")) {
+            resource.insert("x-relative".to_owned(), mark);
+        }
+    }
+
+    /// The items of a list have the path of the list.
+    fn write(&self, path: &[&str], node: &Node) -> Json {
+        match &node.value {
+            Value::Null => Json::Null,
+            Value::Scalar(scalar) if self.reading.no_interpolate => {
+                typed(path, node).unwrap_or_else(|| scalar.text.as_str().into())
+            }
+            Value::Scalar(scalar) => {
+                typed(path, node).unwrap_or_else(|| scalar.text.replace('$', "$$").into())
+            }
+            Value::List(items) => items.iter().map(|item| self.write(path, item)).collect(),
+            Value::Map(entries) => entries
+                .iter()
+                .map(|(key, value)| (key.clone(), self.write(&[path, &[key]].concat(), value)))
+                .collect(),
+        }
     }
 }
 
@@ -60,20 +84,20 @@ fn complete_service(service: &mut Json) {
     }
 }
 
-fn write(key: &str, node: &Node) -> Json {
-    match &node.value {
-        Value::Null => Json::Null,
-        Value::Scalar(scalar) => {
-            let is_typed = TYPED.split(' ').any(|typed| typed == key) || key == "mode" && node.is_integer;
-            let typed = scalar.text.parse::<Json>().ok().filter(|json| json.is_number() || json.is_boolean());
-            typed.filter(|_| is_typed).unwrap_or_else(|| scalar.text.replace('$', "$$").into())
+/// Returns a scalar as a number or a boolean, if its place needs that.
+fn typed(path: &[&str], node: &Node) -> Option<Json> {
+    let is_in = |keys: &str, key: &str| keys.split(' ').any(|listed| listed == key);
+    let is_typed = match *path {
+        ["services", _, "volumes", "tmpfs", "mode"] => {
+            return u32::from_str_radix(node.text()?, 8).ok().map(Json::from);
         }
-        Value::List(items) => items.iter().map(|item| write(key, item)).collect(),
-        Value::Map(entries) => {
-            let entry = |(name, value): &(String, Node)| {
-                (name.clone(), write(if FREE.contains(&key) { key } else { name }, value))
-            };
-            entries.iter().map(entry).collect()
-        }
-    }
+        ["services", _, "ports", "target"] | ["services", _, "depends_on", _, "restart"] => true,
+        ["services", _, "ulimits", ..] | ["services", _, "build", "ulimits", ..] => true,
+        // The user has chosen the name before the key.
+        [_, _, key] | ["services", _, "depends_on" | "networks", _, key] => is_in(TYPED, key),
+        [.., parent, key] => !is_in(FREE, parent) && (is_in(TYPED, key) || key == "mode" && node.is_integer),
+        _ => false,
+    };
+    let number = node.text().filter(|_| is_typed)?.parse::<Json>().ok().filter(Json::is_number);
+    number.or_else(|| node.boolean().map(Json::from))
 }

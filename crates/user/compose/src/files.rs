@@ -129,6 +129,10 @@ pub struct Request<'a> {
 pub struct Reading {
     /// Whether errors in single services become [`crate::Fault`]s, which the caller has to check.
     pub defers_faults: bool,
+    /// The options of `compose config`, by their names. With one of them, a project can only be printed.
+    pub no_interpolate: bool,
+    pub no_consistency: bool,
+    pub no_env_resolution: bool,
 }
 
 impl<'a> Request<'a> {

@@ -95,6 +95,7 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     let name = inputs.project_name(&documents, &mut context)?;
     stored::add(&documents, &name, &mut inputs, &mut context)?;
     inputs.variables.set_project_name(&name);
+    context.is_verbatim = request.reading.no_interpolate;
     let scope =
         Scope { directory: &inputs.directory, variables: &inputs.variables, including: &inputs.paths };
     let root = scope.combine(documents, &mut context);
@@ -106,7 +107,9 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     };
     let inactive = complete::project(&mut root, &inputs.profiles(request), &inputs.variables, &mut context);
     context.check()?;
-    references::check(&mut root, &inactive, &mut context);
+    if !request.reading.no_consistency && !context.is_verbatim {
+        references::check(&mut root, &inactive, &mut context);
+    }
     context.check()?;
     let Inputs { directory, paths, env_files, variables } = inputs;
     let variable = |(name, node): (String, Node)| Some(Variable { name, value: node.text()?.to_owned() });

@@ -54,7 +54,7 @@ impl<'a> Projects<'a> {
             variables,
             profiles: Vec::new(),
             paths: Vec::new(),
-            reading: Reading { defers_faults: true },
+            reading: Reading { defers_faults: true, ..Reading::default() },
             disk: Disk { unseen, set: variables.set.iter().cloned().collect(), ..Disk::default() },
         }
     }

@@ -266,7 +266,7 @@ impl Project {
         let given = projects::given_name(&self.files).filter(|_| self.files.files.is_empty());
         let name = match self.loaded.as_ref().map(|project| project.name.clone()).or(given) {
             Some(name) => name,
-            None => manifests::load_project(&self.global, &self.files, &[]).await?.name,
+            None => manifests::load_project(&self.global, &self.files, &[], Default::default()).await?.name,
         };
         let active = self.loaded.as_ref().and_then(|project| project.root.get("services"));
         let is_meant = |service: &&Service| {

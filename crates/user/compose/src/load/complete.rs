@@ -15,7 +15,7 @@ use crate::{FileError, Node, Value};
 /// Adds what depends on the directory and the variables, which an included project has of its own.
 pub(super) fn in_scope(root: &mut Node, directory: &Path, variables: &Variables, context: &mut Context<'_>) {
     let mut value_of = |name: &str, at: &Node| {
-        let variable = variables.get(name)?;
+        let variable = variables.get(name).filter(|_| !context.is_verbatim)?;
         context.spend(variable.size(), &at.at).map(|()| variable.value.clone())
     };
     let mut inherit = |entries: &mut [(String, Node)]| {
@@ -41,10 +41,13 @@ pub(super) fn in_scope(root: &mut Node, directory: &Path, variables: &Variables,
         }
     }
     for (_, volume) in root.section_mut("volumes") {
+        // `compose config` has moved the mark there.
+        let was_relative = volume.remove("x-relative").is_some();
         if volume.text_at("driver") == Some("local")
             && let Some(options) = volume.get_mut("driver_opts").filter(|it| it.text_at("o") == Some("bind"))
         {
-            if options.text_at("device").is_some_and(|device| !device.starts_with(['/', '~'])) {
+            if was_relative || options.text_at("device").is_some_and(|device| !device.starts_with(['/', '~']))
+            {
                 options.set_default("x-relative", "true");
             }
             paths::resolve_at(options, "device", directory, context);
@@ -115,6 +118,9 @@ fn add_environment(service: &mut Node, variables: &Variables, context: &mut Cont
             );
         }
     }
+    if context.is_verbatim || context.request.reading.no_env_resolution {
+        return;
+    }
     let Some(files) = service.remove("env_file") else { return };
     let own: BTreeMap<&str, &Node> = service.get("environment").into_iter().flat_map(Node::entries).collect();
     let outer = |name: &str| variables.get(name).or_else(|| own.get(name).copied());
@@ -126,8 +132,13 @@ fn add_environment(service: &mut Node, variables: &Variables, context: &mut Cont
 /// Moves the labels of `label_file` to `labels`, and gives labels without a value an empty one.
 fn add_labels(service: &mut Node, context: &mut Context<'_>) {
     if let Some(files) = service.remove("label_file") {
-        let read = read_files(&files, &|_| None, "check the path", context);
-        add_before(service, "labels", &files, read);
+        if context.is_verbatim {
+            let paths = files.items().iter().filter_map(|file| file.get("path")).cloned();
+            service.set("label_file", files.with(Value::List(paths.collect())));
+        } else {
+            let read = read_files(&files, &|_| None, "check the path", context);
+            add_before(service, "labels", &files, read);
+        }
     }
     for path in [&["labels"][..], &["annotations"], &["sysctls"], &["deploy", "labels"], &["build", "labels"]]
     {

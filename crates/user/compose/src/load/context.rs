@@ -33,6 +33,8 @@ pub(super) struct Context<'a> {
     /// See [`crate::Project::faults`].
     pub(super) faults: Vec<(String, &'static str, Problem)>,
     pub(super) stored: super::stored::Stored,
+    /// Whether variables stay in the values. The name of the project is read before this is set.
+    pub(super) is_verbatim: bool,
     spent_bytes: usize,
 }
 
@@ -47,6 +49,7 @@ impl<'a> Context<'a> {
             required: BTreeSet::new(),
             faults: Vec::new(),
             stored: Default::default(),
+            is_verbatim: false,
             spent_bytes: 0,
         }
     }
@@ -113,6 +116,11 @@ impl<'a> Context<'a> {
             true => self.errors.extend(own),
             false => self.faults.extend(own.into_iter().map(|problem| (service.to_owned(), key, problem))),
         }
+    }
+
+    /// Whether a value still has variables, so that its parts are unknown.
+    pub(super) fn is_unresolved(&self, node: &Node) -> bool {
+        self.is_verbatim && node.text().is_some_and(|text| text.contains('$'))
     }
 
     pub(super) fn has_errors(&self) -> bool {

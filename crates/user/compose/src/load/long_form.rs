@@ -46,6 +46,7 @@ impl Expander<'_, '_> {
 
     fn service(&mut self, key: &str, node: &mut Node) {
         match key {
+            "command" | "entrypoint" if self.context.is_unresolved(node) => {}
             "command" | "entrypoint" => words::expand(node, self.context),
             "environment" | "labels" | "annotations" | "sysctls" => self.pairs(key, node),
             "extra_hosts" => self.hosts(node),
@@ -63,6 +64,7 @@ impl Expander<'_, '_> {
             "volumes" | "devices" | "secrets" | "configs" if self.is_list(node, key) => {
                 for item in node.items_mut() {
                     match key {
+                        _ if self.context.is_unresolved(item) => {}
                         "volumes" => mounts::volume(item, self.directory, self.context),
                         "devices" => mounts::device(item, self.context),
                         "secrets" => mounts::file(item, Some("/run/secrets"), self.context),

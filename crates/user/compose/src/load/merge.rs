@@ -82,7 +82,7 @@ fn identity(list: &str, item: &Node) -> Option<String> {
         "volumes" | "devices" | "secrets" | "configs" => item.text_at("target").or(item.text_at("source")),
         "env_file" => item.text_at("path"),
         "tmpfs" => item.text()?.split(':').next(),
-        "ports" => {
+        "ports" if item.is_map() => {
             let parts = ["published", "target", "protocol"].map(|key| item.text_at(key).unwrap_or_default());
             return Some(format!("{} {}", item.text_at("host_ip").unwrap_or("0.0.0.0"), parts.join(" ")));
         }

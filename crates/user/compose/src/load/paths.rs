@@ -35,6 +35,9 @@ pub(super) fn is_remote(path: &str) -> bool {
 /// Makes the path in a scalar absolute. Empty paths and those of Windows stay as they are.
 pub(super) fn resolve(node: &mut Node, directory: &Path, context: &mut Context<'_>) {
     let Some(text) = node.text().filter(|text| !text.is_empty() && !is_windows(text)) else { return };
+    if context.is_verbatim && text.starts_with('$') {
+        return;
+    }
     let path = match (text.strip_prefix('~'), context.request.variables.get("HOME")) {
         (None, _) => directory.join(text),
         (Some(rest), Some(home)) => directory.join(home).join(rest.trim_start_matches('/')),

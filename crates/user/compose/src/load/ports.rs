@@ -12,6 +12,7 @@ pub(super) fn expand(ports: &mut Node, context: &mut Context<'_>) {
     let mut expanded = Vec::new();
     for item in ports.items() {
         match item.text().map(Short::parse) {
+            _ if context.is_unresolved(item) => expanded.push(item.clone()),
             Some(Ok(short)) => {
                 let ports = short.targets.clone().map(|target| short.long(target, item));
                 expanded.extend(ports.map_while(|port| context.spend(port.size(), &item.at).map(|()| port)));

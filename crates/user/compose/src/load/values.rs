@@ -62,6 +62,9 @@ fn substitute(text: &str, at: &Position, variables: &Variables, context: &mut Co
     if context.spend(0, at).is_none() {
         return Value::Null;
     }
+    if context.is_verbatim {
+        return Value::Scalar(Scalar { text: text.to_owned(), variables: Vec::new() });
+    }
     let names = RefCell::new(BTreeSet::new());
     let read = |name: &str| {
         let value = variables.get(name)?.text()?;

@@ -63,7 +63,7 @@ impl World {
         let context = Some(self.context.clone().unwrap_or_else(|| compose::LOCAL_CONTEXT.to_owned()));
         let project = compose::load(&Request {
             context,
-            reading: compose::Reading { defers_faults: true },
+            reading: compose::Reading { defers_faults: true, ..Default::default() },
             ..Request::new(&self.folder, self)
         })?;
         let translation = compose::translate(&project, None, self)?;

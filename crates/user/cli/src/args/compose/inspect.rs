@@ -155,6 +155,15 @@ pub struct Config {
     /// Print only the variables that the files can use
     #[arg(long, group = "part")]
     pub environment: bool,
+    /// Leave the variables in the values, and read no `env_file`
+    #[arg(long)]
+    pub no_interpolate: bool,
+    /// Read no `env_file`
+    #[arg(long)]
+    pub no_env_resolution: bool,
+    /// Accept names of services, networks and volumes that the files lack
+    #[arg(long)]
+    pub no_consistency: bool,
 }
 
 #[derive(Clone, Debug, Default, ClapArgs)]

@@ -61,17 +61,7 @@ const OPTIONS: [(&str, &[&str], &str); 12] = [
         &["--resolve-image-digests", "--lock-image-digests"],
         "each deploy pins the digests in the cluster; 'wharf compose images' lists them",
     ),
-    (
-        "config",
-        &[
-            "--no-consistency",
-            "--no-env-resolution",
-            "--no-interpolate",
-            "--no-normalize",
-            "--no-path-resolution",
-        ],
-        OF_PARSER,
-    ),
+    ("config", &["--no-normalize", "--no-path-resolution"], OF_PARSER),
     ("config", &["--variables"], OF_PARSER),
 ];
 

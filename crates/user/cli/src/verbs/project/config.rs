@@ -14,22 +14,24 @@ use crate::{
 };
 
 pub(super) async fn run(global: &Global, args: Config) -> Result<Code, Failure> {
+    let Config { no_interpolate, no_env_resolution, no_consistency, .. } = args;
+    let is_partial = no_interpolate || no_env_resolution || no_consistency;
     let other_format = Some(args.format.as_str()).filter(|format| !["yaml", "json"].contains(format));
     let unknown = |format| Err(format!("{format:?} is not a format; expected yaml or json"));
     let other_format = other_format.map(|format| Output::read(format).unwrap_or_else(|| unknown(format)));
     if let Some(output) = args.output.as_deref().and_then(Output::read).or(other_format) {
-        if !args.named.named.is_empty() {
-            return Err(
-                Failure::new("manifests are printed only for the whole project").help("name no service")
-            );
+        if !args.named.named.is_empty() || is_partial {
+            return Err(Failure::new("manifests are printed only for the whole project")
+                .help("name no service, and omit the options that begin with --no"));
         }
         let format = OutputFormat { output: output.map_err(Failure::new)? };
         return convert::run(global, &args::Convert { project: args.project, format }).await;
     }
-    if global.quiet {
+    if global.quiet && !is_partial {
         return convert::check(global, &args.project).await.map(|_| Code::Done);
     }
-    let mut project = manifests::load_project(global, &args.project, &args.named.named).await?;
+    let reading = compose::Reading { defers_faults: true, no_interpolate, no_env_resolution, no_consistency };
+    let mut project = manifests::load_project(global, &args.project, &args.named.named, reading).await?;
     project.mask();
     let mut document = project.canonical();
     select(&mut document, &args)?;
@@ -78,6 +80,7 @@ pub(super) async fn run(global: &Global, args: Config) -> Result<Code, Failure> 
     };
     match &args.output {
         Some(path) => std::fs::write(path, text).or_cannot("write", Path::new(path))?,
+        None if global.quiet => {}
         None => print(&text)?,
     }
     Ok(Code::Done)
