@@ -2,7 +2,8 @@
 
 These are exit codes, running services, restarts, the files in containers, and the runs of scripts. The projects of a batch
 take their steps in rounds. Between rounds, wharf's hosts are drained, its volumes are backed up and restored, and the hosts of
-both are rebooted. The exit code is 1 if wharf loses data, or differs without saying so. Needs root and `tests/prepare oracle`.
+both are rebooted. The exit code is 1 if wharf loses data, or differs without saying so. Scripts of CI jobs come first.
+Needs root and `tests/prepare oracle`.
 """
 
 import argparse
@@ -13,6 +14,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from scenarios.compose.ci_jobs import JOBS, run_job
 from scenarios.compose.engines import (
     DockerDaemon,
     Reports,
@@ -95,6 +97,8 @@ def main() -> int:
         for archive in write_busybox(cluster.folder):
             run("docker", "load", "--input", archive)
             cluster.wharf("image", "load", archive)
+        with ThreadPoolExecutor(arguments.concurrency) as pool:
+            jobs = list(pool.map(partial(run_job, cluster=cluster, reference=arguments.reference), JOBS))
         (cluster.folder / "backups").mkdir()
         cluster.wharf("backup", "setup", cluster.folder / "backups")
         for start in range(0, len(seeds), arguments.batch):
@@ -111,4 +115,4 @@ def main() -> int:
         cluster.print_logs()
         raise
     print_summary(sequences)
-    return int(not sequences or any(it.verdicts.faults for it in sequences))
+    return int(not all(jobs) or any(it.verdicts.faults for it in sequences))
