@@ -96,7 +96,7 @@ impl Release {
             orphans.retain(|orphan| self.declared.service(&orphan.key).is_none());
             self.application_of_orphans =
                 orphans.iter().find_map(|it| it.annotations.get(Service::APPLICATION)).cloned();
-            messages.last.extend(orphans.iter().filter(|_| !self.prune).map(|it| orphan_warning(&it.key)));
+            messages.last.extend(orphans.iter().filter(|_| !options.prune).map(|it| orphan_warning(&it.key)));
         }
         messages.last.extend(local_data::returning_writers(local));
         self.protect_mounts(local, messages)?;
