@@ -19,6 +19,20 @@ pub async fn ask_docker(args: &[&str]) -> Option<Vec<u8>> {
     Some(timeout(ENGINE_TIMEOUT, command.output()).await.ok()?.ok()?.stdout)
 }
 
+/// Returns the path of the settings of Docker's client.
+pub fn config_file() -> PathBuf {
+    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let in_home = || variable("HOME").unwrap_or_else(|| "/root".into()).join(".docker");
+    variable("DOCKER_CONFIG").unwrap_or_else(in_home).join("config.json")
+}
+
+/// Whether the user has given Docker's `ps` other columns.
+pub fn has_ps_format() -> bool {
+    let settings =
+        serde_json::from_slice::<serde_json::Value>(&std::fs::read(config_file()).unwrap_or_default());
+    settings.is_ok_and(|settings| settings["psFormat"].as_str().is_some_and(|format| !format.is_empty()))
+}
+
 /// Returns `false` without a working engine.
 pub async fn runs_project(project: &str) -> bool {
     let label = format!("label=com.docker.compose.project={project}");

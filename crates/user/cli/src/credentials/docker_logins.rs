@@ -85,11 +85,10 @@ pub async fn find(registry: &str) -> Result<Option<Login>, Failure> {
 fn files() -> Vec<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = variable("HOME").unwrap_or_else(|| "/root".into());
-    let docker = variable("DOCKER_CONFIG").unwrap_or_else(|| home.join(".docker"));
     let podman = variable("REGISTRY_AUTH_FILE")
         .or_else(|| variable("XDG_RUNTIME_DIR").map(|dir| dir.join("containers/auth.json")));
     let kept = home.join(".config/containers/auth.json");
-    [docker.join("config.json")].into_iter().chain(podman).chain([kept]).collect()
+    [crate::local_docker::config_file()].into_iter().chain(podman).chain([kept]).collect()
 }
 
 async fn find_in(path: &Path, text: &str, registry: &str) -> Result<Option<Login>, Failure> {

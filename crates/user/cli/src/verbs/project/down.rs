@@ -31,7 +31,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure, OrFail as _},
     manifests::{self, projects},
-    output::{plan::kept_volume, report, say, warn_of},
+    output::{eprint, plan::kept_volume, report, say, warn_of},
     planned,
     verbs::{
         confirm,
@@ -58,6 +58,9 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
     let (Decision { questions, steps }, _) = planned::accept(plan)?;
     if mode == Mode::Apply {
         confirm::ask(questions, args.consent)?;
+    }
+    if steps.iter().any(|step| matches!(step, Step::BuiltImage(_))) {
+        eprint("note: --rmi deletes images in the cluster; the builder on this machine keeps its own\n");
     }
     for step in steps {
         match step {

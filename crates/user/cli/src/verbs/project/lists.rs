@@ -72,7 +72,12 @@ pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, 
             format
                 .render(&records, &["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"])?
         }
-        None => table(&project, &listed),
+        None => {
+            if crate::local_docker::has_ps_format() {
+                eprint("note: Docker's `psFormat` does not apply; pass it with --format\n");
+            }
+            table(&project, &listed)
+        }
     };
     print(&text).map(|()| Code::Done)
 }
