@@ -94,10 +94,12 @@ fn fits_rules(node: &Node, stored: &StoredNode, rules: &PlacementRules) -> bool 
     is_allowed && rules.nodes.iter().all(|(name, value)| label(name) == Some(value))
 }
 
-/// Whether the host has a replica that `apartFrom` of either service separates from this one.
+/// Whether the host has a replica or a volume of a service that `apartFrom` of either service separates from this one.
 fn has_avoided_neighbour(state: &State, node: &Node, service: &Service) -> bool {
     let avoids = |one: &Service, other: &Service| one.spec.placement.apart_from.contains(&other.key.name);
-    let mut others = node.ledger.records().filter_map(|record| state.service(&record.assignment.service));
+    let running = node.ledger.records().filter_map(|record| state.service(&record.assignment.service));
+    let volumes = state.volumes().iter().filter(|volume| volume.current.node == node.info.id);
+    let mut others = running.chain(volumes.flat_map(|volume| state.mounting_services(&volume.key)));
     others.any(|other| avoids(service, other) || avoids(other, service))
 }
 
