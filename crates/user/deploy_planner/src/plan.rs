@@ -105,6 +105,9 @@ fn decide(
     release.prune &= !matches!(options.purpose, Purpose::Run);
     let later = later_steps(input, &release, &treatments, options);
     if options.up().is_some_and(|up| up.treatment.no_recreate) && release.declared.keys().is_empty() {
+        if later.iter().any(|step| matches!(step, Step::DeleteOrphans(_))) {
+            questions.extend(check_commit(input, facts, options)?);
+        }
         return Ok(Decision { questions, steps: later, release });
     }
 
