@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex_lite::{Captures, Regex};
+use regex::{Captures, Regex};
 
 /// The longest value of a variable that can be part of the name of an image.
 const MAX_VALUE_BYTES: usize = 512;

@@ -1,6 +1,9 @@
 //! `.dockerignore` and Dockerfiles.
 
-use deploy_planner::{dockerfile, dockerignore::Rules};
+use deploy_planner::{
+    dockerfile,
+    dockerignore::{Rules, Unusable},
+};
 use proptest::prelude::*;
 
 #[test]
@@ -10,13 +13,18 @@ fn patterns_ignore_what_docker_ignores() {
         ("**/*.log", "a.log x/y/a.log", "a.logs"),
         ("\u{feff}/data/\r\n# src\r\n ./x/../tmp? ", "data/a tmp1", "src database tmp"),
         ("*\n!src\nsrc/**/[a-c].o", "README src/a.o src/x/c.o", "src/main src/d.o"),
+        ("*\n!**.go", "a.rs", "main.go x/y.go"),
+        ("**.go", ".go x/.go", "main.go"),
         ("docs/**\n\\*", "docs/a/b *", "a"),
     ] {
         let parsed = Rules::parse(rules).unwrap();
         assert!(ignored.split(' ').all(|path| parsed.ignores(path)), "{rules}");
         assert!(!kept.split(' ').any(|path| parsed.ignores(path)), "{rules}");
     }
-    assert!(Rules::parse("[a").is_none());
+    assert_eq!(Rules::parse("[a").err(), Some(Unusable::Invalid));
+    let rules = |count| String::from_iter((0..count).map(|number| format!("**/*.kind{number}\n")));
+    assert!(Rules::parse(&rules(Rules::MAX)).unwrap().ignores("a/b.kind7"));
+    assert_eq!(Rules::parse(&rules(Rules::MAX + 1)).err(), Some(Unusable::TooMany));
 }
 
 #[test]
@@ -55,7 +63,7 @@ proptest! {
     #[test]
     fn any_text_leaves_the_following_lines_their_meaning(text in r"(\PC|[\[\]\\*!${}=\n ]|FROM |ARG |--from=){0,40}") {
         let rules = Rules::parse(&(text.clone() + "\n!kept"));
-        prop_assert!(rules.is_none_or(|rules| !rules.ignores("kept")));
+        prop_assert!(rules.ok().is_none_or(|rules| !rules.ignores("kept")));
         let sources = dockerfile::sources(&(text + "\nRUN a\nFROM last:1"), &Default::default());
         prop_assert!(sources.images.contains("last:1"));
     }

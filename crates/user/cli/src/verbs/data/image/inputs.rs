@@ -11,7 +11,7 @@ use compose::{Build, Dockerfile};
 use deploy_planner::{
     builds,
     dockerfile::{self, Sources},
-    dockerignore::Rules,
+    dockerignore::{Rules, Unusable},
 };
 use image_archive::digest::Hashing;
 use model::Digest;
@@ -39,7 +39,7 @@ pub(super) fn hash(build: &Build) -> io::Result<(Digest, Sources)> {
     let mut all = Hashing::new(io::sink());
     write!(all, "{}", serde_json::json!([recipe, build.args, options]))?;
     let limit = if build.is_reused { MAX_BYTES } else { MAX_BYTES_WITHOUT_REUSE };
-    write_files(&mut all, context, &rules(context, &files), limit)?;
+    write_files(&mut all, context, &rules(context, &files)?, limit)?;
     for further in build.options.iter().filter_map(|option| option.strip_prefix("--build-context=")) {
         let local = further.split_once('=').filter(|(_, path)| Path::new(path).is_absolute());
         let (name, path) =
@@ -79,13 +79,16 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Returns the rules of all files that some builder would choose, or none if one is invalid.
-fn rules(context: &Path, dockerfiles: &[PathBuf]) -> Vec<Rules> {
+fn rules(context: &Path, dockerfiles: &[PathBuf]) -> io::Result<Vec<Rules>> {
     let own = dockerfiles.iter().map(|path| PathBuf::from(format!("{}.dockerignore", path.display())));
     let all = own.chain([".dockerignore", ".containerignore"].map(|name| context.join(name)));
-    all.filter_map(|path| text_of(&path))
-        .map(|text| Rules::parse(&text))
-        .collect::<Option<_>>()
-        .unwrap_or_default()
+    match all.filter_map(|path| text_of(&path)).map(|text| Rules::parse(&text)).collect() {
+        Ok(rules) => Ok(rules),
+        Err(Unusable::Invalid) => Ok(Vec::new()),
+        Err(Unusable::TooMany) => {
+            Err(io::Error::other(format!("its .dockerignore has more than {} rules", Rules::MAX)))
+        }
+    }
 }
 
 /// Lists the files and links that any of the rules keep, by their relative paths.
