@@ -28,8 +28,12 @@ pub(super) struct Store {
 impl Store {
     pub fn create(prefix: &str) -> Result<Store, Failure> {
         // Images can contain secrets.
-        let folder =
-            tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(0o700)).tempdir();
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(prefix).permissions(Permissions::from_mode(0o700));
+        // `/tmp` is often in memory. Source: systemd, "Using /tmp/ and /var/tmp/ Safely".
+        let on_disk =
+            std::env::var_os("TMPDIR").is_none().then(|| builder.tempdir_in("/var/tmp").ok()).flatten();
+        let folder = on_disk.map_or_else(|| builder.tempdir(), Ok);
         let folder = folder.or_fail("cannot create a temporary folder")?;
         Ok(Store { blobs: Blobs { dir: folder.path().to_owned() }, folder })
     }
