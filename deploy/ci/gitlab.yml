@@ -10,6 +10,8 @@
     DOCKER_TLS_CERTDIR: /certs
     DOCKER_TLS_VERIFY: "1"
     DOCKER_CERT_PATH: /certs/client
+    # Otherwise everybody may write the files of the checkout, also in containers.
+    FF_DISABLE_UMASK_FOR_DOCKER_EXECUTOR: "true"
   # wharf logs in with the job's ID token, which expires with the timeout.
   timeout: 30m
   id_tokens:

@@ -50,9 +50,14 @@ pub struct LocalFiles {
     pub excluded: Vec<PathBuf>,
     /// The user and the group that take the place of the owner of `path`, in all files.
     pub owner: Option<(u32, u32)>,
+    /// The permission bits that are cleared in all files.
+    pub hidden_bits: u32,
 }
 
 impl LocalFiles {
+    /// The bits that a read-only mount hides. GitLab clones with the umask 0000, and MySQL ignores a configuration that
+    /// everybody may write.
+    pub(crate) const HIDDEN_IF_READ_ONLY: u32 = 0o002;
     /// The name of the file or folder in its image.
     pub const TOP: &str = "files";
     /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders. Those are never sent: a copy of a

@@ -66,6 +66,8 @@ pub fn write(files: &LocalFiles, form: Form, output: impl Write) -> io::Result<(
         };
         if form == Form::Inputs {
             header.set_mode(found.mode() & u32::from(deploy_planner::owners::INPUT_BITS));
+        } else if form == Form::Shipped && !found.is_symlink() {
+            header.set_mode(found.mode() & !files.hidden_bits);
         }
         header.set_uid(uid.into());
         header.set_gid(gid.into());

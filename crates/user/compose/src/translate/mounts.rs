@@ -3,7 +3,7 @@
 mod definitions;
 pub(super) mod forms;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Name, ValueSetKind,
@@ -126,25 +126,32 @@ fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &storage::Mount<'_>
     };
     sets.declare(kind, &name, Some(content.values.clone()), mount.field, "");
     let mut values = Values::of(kind, &name);
-    add_access(content, &mut values);
+    let hidden_bits =
+        if matches!(mount.source, Source::Files(_)) { LocalFiles::HIDDEN_IF_READ_ONLY } else { 0 };
+    let cleared = |found: &Metadata| Metadata { mode: found.mode & !hidden_bits, ..*found };
+    add_access(
+        content,
+        &content.metadata.iter().map(|(key, found)| (key, cleared(found))).collect(),
+        &mut values,
+    );
     Some(Form::Values(values))
 }
 
 /// Gives a mount the owner and the mode of its first file, and lists the entries that differ.
-fn add_access(content: &Content, mount: &mut Values) {
-    let usual = content.metadata.values().find(|it| it.kind == FileKind::File);
+fn add_access(content: &Content, metadata: &BTreeMap<&String, Metadata>, mount: &mut Values) {
+    let usual = metadata.values().find(|it| it.kind == FileKind::File);
     let describe =
         |of: &Metadata| Access { mode: Some(format!("0{:03o}", of.mode & 0o777)), owner: owner(of) };
     mount.usual = usual.map(describe).unwrap_or_default();
     let with_files: BTreeSet<&str> =
         content.values.keys().flat_map(|key| folders_of(key)).chain([UNNAMED]).collect();
-    for (key, found) in &content.metadata {
+    for (key, found) in metadata {
         let implied_mode = match found.kind {
             FileKind::Folder => with_files.contains(key.as_str()).then_some(0o755),
             FileKind::File | FileKind::Other => usual.map(|it| it.mode),
         };
         if (owner(found), Some(found.mode)) != (usual.and_then(owner), implied_mode) {
-            mount.access.insert(if key == UNNAMED { "." } else { key }.to_owned(), describe(found));
+            mount.access.insert(if *key == UNNAMED { "." } else { key }.to_owned(), describe(found));
         }
     }
 }

@@ -110,14 +110,14 @@ impl Content {
     pub(super) fn read(files: &dyn Files, path: &Path, shown: &str) -> Result<Content, ContentError> {
         Content::read_part(
             files,
-            &LocalFiles { path: path.to_owned(), excluded: Vec::new(), owner: None },
+            &LocalFiles { path: path.to_owned(), excluded: Vec::new(), owner: None, hidden_bits: 0 },
             shown,
         )
     }
 
     pub(super) fn read_part(
         files: &dyn Files,
-        LocalFiles { path, excluded, owner: _ }: &LocalFiles,
+        LocalFiles { path, excluded, owner: _, hidden_bits: _ }: &LocalFiles,
         shown: &str,
     ) -> Result<Content, ContentError> {
         if files.metadata(path) == Err(FileError::NotFound) {

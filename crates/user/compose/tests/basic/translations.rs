@@ -227,3 +227,16 @@ fn pulls_are_limited_only_if_all_users_of_an_image_say_so() {
     let limits = translate(&project_files(), &text).unwrap().limited_pulls;
     assert_eq!(format!("{limits:?}"), r#"{"a:1": Missing, "b:1": Never}"#);
 }
+
+#[test]
+fn only_a_writable_mount_is_writable_for_everybody() {
+    let files = project_files().with("my.cnf", b"[mysqld]", 0o666);
+    for (option, expected) in [(":ro", 0o664), ("", 0o666)] {
+        let text = format!("services: {{db: {{image: db, volumes: ['./my.cnf:/my.cnf{option}']}}}}");
+        let translation = translate(&files, &text).unwrap();
+        let mut mounts = translation.services().flat_map(|service| service.spec.template.mounts());
+        let mode =
+            mounts.find_map(|mount| if let model::Mount::Values { mode, .. } = mount { *mode } else { None });
+        assert_eq!(mode, Some(expected), "{option}");
+    }
+}

@@ -95,8 +95,13 @@ impl<'a, 'w> Folders<'a, 'w> {
             |it: &&&Local| it.path.starts_with(path) && !(it.is_sent && self.contains(path, &it.path));
         let excluded: Vec<PathBuf> = self.data.values().filter(is_apart).map(|it| it.path.clone()).collect();
         let read = || {
-            Shipment::of(self.context, LocalFiles { path: path.to_owned(), excluded, owner: None }, used)
-                .map(Rc::new)
+            let hidden_bits = if used == Use::Mounted { LocalFiles::HIDDEN_IF_READ_ONLY } else { 0 };
+            Shipment::of(
+                self.context,
+                LocalFiles { path: path.to_owned(), excluded, owner: None, hidden_bits },
+                used,
+            )
+            .map(Rc::new)
         };
         self.shipments.entry((path, used)).or_insert_with(read).clone()
     }
