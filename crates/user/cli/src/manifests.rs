@@ -25,7 +25,7 @@ use model::{Name, value_set::MAX_SET_BYTES};
 use crate::{
     args::{Global, ManifestFiles, OptionSource, ProjectFiles, Variables, target::Target},
     exit::{Code, Failure},
-    output::report,
+    output::{masks, report},
 };
 pub use disk::metadata;
 use files::{File, Origin, collect};
@@ -114,6 +114,7 @@ fn input(
     let mut input = Input::new(manifests, translations, namespace);
     input.ignored_namespace =
         global.chosen_namespace().filter(|_| global.named_namespace().is_none()).cloned();
+    input.manifests.services().for_each(|service| masks::spare(&service.key, &service.spec));
     input.stored_variables = read.stored_variables();
     input
 }

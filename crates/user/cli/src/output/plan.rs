@@ -17,7 +17,7 @@ use proto::v1::{self, apply_result::Outcome};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::clock;
+use super::{clock, masks};
 
 /// How a new service is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +119,8 @@ fn comparison(Comparison { revision, changes }: &Comparison) -> String {
 }
 
 fn indented(changes: &[Change], indent: &str) -> String {
-    manifest::render_diff(changes, &Style::COLOURS).lines().map(|line| format!("{indent}{line}\n")).collect()
+    let changes = Vec::from_iter(changes.iter().map(masks::without_earlier));
+    manifest::render_diff(&changes, &Style::COLOURS).lines().map(|line| format!("{indent}{line}\n")).collect()
 }
 
 fn note(text: &str) -> String {
@@ -250,7 +251,7 @@ fn service_json(service: &ServiceChange) -> Json {
         outcome: outcome(service.outcome),
         revision: service.result.revision,
         rollout: service.result.rollout,
-        changes: changes.into_iter().map(views::change).collect(),
+        changes: changes.iter().map(masks::without_earlier).map(views::change).collect(),
         starts_run: service.starts_run(),
         next_times: forecast::next_times(service, clock::now()),
         unfit: service.unfit.clone(),

@@ -47,7 +47,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
-    output::{be_plain, be_quiet, eprint, print},
+    output::{be_plain, be_quiet, eprint, masks, print},
     planned,
 };
 
@@ -193,6 +193,7 @@ impl Project {
         let mut client = connect(&global).await?;
         let status = query::status(&mut client, StatusQuery::namespace(&global.namespace)).await?;
         previews::note_expiry(&mut client, [global.namespace.clone()].into()).await;
+        status.services.iter().for_each(|found| masks::spare(&found.service.key, &found.service.spec));
         let mut names = compose::ContainerNames::new(loaded.as_ref(), &global.namespace);
         for service in status.services.iter().map(|found| &found.service).filter(|_| loaded.is_none()) {
             if let Some(origin) = Origin::of(service) {

@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 use similar::{ChangeTag, TextDiff};
 
 use super::{PlannedObject, outcome};
+use crate::output::masks;
 
 /// Limit of the listed keys of a new config or secret, which can be a folder with thousands of files.
 const SHOWN_KEYS: usize = 20;
@@ -50,9 +51,14 @@ fn text_diff(old: &[u8], new: &[u8]) -> String {
     let mut text = String::new();
     let diff = TextDiff::from_lines(old, new);
     for group in diff.grouped_ops(1) {
-        for change in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
-            let line =
-                format!("{}{}", change.tag(), printable(change.value().trim_end_matches(['\r', '\n'])));
+        let changes = || group.iter().flat_map(|operation| diff.iter_changes(operation));
+        // The deleted lines then have the previous password.
+        let has_password =
+            changes().any(|it| it.tag() == ChangeTag::Insert && masks::hides_part_of(it.value()));
+        for change in changes() {
+            let is_hidden = has_password && change.tag() == ChangeTag::Delete;
+            let value = if is_hidden { compose::MASK } else { change.value().trim_end_matches(['\r', '\n']) };
+            let line = format!("{}{}", change.tag(), printable(value));
             let line = match change.tag() {
                 ChangeTag::Equal => line,
                 ChangeTag::Delete => line.red().to_string(),
