@@ -96,6 +96,7 @@ impl From<Failure> for ActionError {
             Failure::Files { .. } | Failure::Folder { .. } => classify(&failure),
             Failure::Guard(source) => match source {
                 GuardError::WharfFolder { .. }
+                | GuardError::RestrictedLogs { .. }
                 | GuardError::Missing { .. }
                 | GuardError::LeadsOut { .. }
                 | GuardError::ForeignWriter { .. }

@@ -21,6 +21,12 @@ pub(super) enum GuardError {
     )]
     WharfFolder { container: Name, path: PathBuf, own: PathBuf },
     #[error(
+        "container {container}: the host path {} has the logs of all namespaces, and this one is restricted, as by a \
+         token or login with the role ci; run the log shipper in a namespace that only administrators can change",
+        path.display()
+    )]
+    RestrictedLogs { container: Name, path: PathBuf },
+    #[error(
         "container {container}: the host path {} does not exist on this node; create it, add `create: true`, or use \
          a label to restrict the service to nodes that have it",
         path.display()

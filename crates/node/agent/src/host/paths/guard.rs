@@ -50,6 +50,10 @@ impl Host {
                 if table.overlap(&real, &real_own) && !table.can_hide(&real_own, &real, (template, container))
                 {
                     let (container, path) = (container.clone(), path.to_owned());
+                    let all_logs = real_path(&self.config.logs_dir()).map_err(unreadable)?;
+                    if logs.is_none() && all_logs.is_some_and(|all| real.starts_with(all)) {
+                        return Err(GuardError::RestrictedLogs { container, path });
+                    }
                     return Err(GuardError::WharfFolder { container, path, own: own.to_owned() });
                 }
             }
