@@ -1,4 +1,4 @@
-//! YAML as Compose files use it: with merge keys, tags, and unquoted values over several lines.
+//! YAML as Compose files use it: with tags, and with all unquoted values over several lines.
 //!
 //! The parser and its syntax errors are those of manifests. The meaning of tags and unquoted scalars is left to the
 //! caller.

@@ -1,8 +1,8 @@
 //! The YAML parser: converts a text to trees of nodes with their positions.
 //!
-//! It supports the parts of YAML 1.2 (core schema) that manifests need: no tags, no merge keys, only scalar keys.
-//! Anchors and aliases are supported. Valid YAML that is most likely a mistake is an error: duplicate keys, and
-//! unquoted values over several lines. [`Dialect::Extended`] has what Compose files need beyond that.
+//! It supports the parts of YAML 1.2 (core schema) that manifests need: no tags, and only scalar keys. Anchors, aliases
+//! and merge keys are supported. Valid YAML that is most likely a mistake is an error: duplicate keys, and unquoted
+//! values that swallow an entry. [`Dialect::Extended`] has what Compose files need beyond that.
 //!
 //! Invariants: the depth is limited to [`MAX_DEPTH`], so that recursion over a tree is safe. A manifest has at most
 //! [`MAX_NODES`] nodes after the expansion of aliases, and all aliases of a text add at most [`crate::MAX_BYTES`] of text.
@@ -17,7 +17,7 @@ mod scalar;
 mod syntax;
 mod tolerance;
 
-use saphyr_parser::Parser;
+use saphyr_parser::{Event, Parser, ScalarStyle};
 
 pub(crate) use node::{Node, Span, Value};
 pub(crate) use scalar::{Kind, Scalar};
@@ -37,7 +37,7 @@ const MAX_ALIASED_NODES: usize = 10 * MAX_NODES;
 pub(crate) enum Dialect {
     #[default]
     Manifest,
-    /// Also merge keys, tags, unquoted values over several lines, larger documents, and the texts of [`tolerance`].
+    /// Also tags, all unquoted values over several lines, larger documents, and the texts of [`tolerance`].
     Extended,
 }
 
@@ -55,10 +55,23 @@ pub(crate) fn parse(text: &str, dialect: Dialect) -> (Vec<Node>, Vec<Fault>) {
             Dialect::Manifest => Tolerated::unchanged(part.text),
             Dialect::Extended => Tolerated::repaired(part.text),
         };
+        let written = Vec::from_iter(lines(&input.text));
         for result in Parser::new(TabInput::new(&input.text)) {
             let outcome = match result {
                 Ok((event, span)) => {
-                    builder.event(input.restore(event), input.original(from_parser(&span, part.lines_before)))
+                    let at = input.original(from_parser(&span, part.lines_before));
+                    let own =
+                        written.get(span.start.line().saturating_sub(1)..span.end.line()).unwrap_or_default();
+                    let is_plain = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
+                    if is_plain && dialect == Dialect::Manifest && swallows_an_entry(own) {
+                        let help = "quote it to join the lines, or write `|` and the lines below; is the next line indented too far?";
+                        builder.faults.push(plain_fault(
+                            at,
+                            "this value runs on over more than one line",
+                            Some(help),
+                        ));
+                    }
+                    builder.event(input.restore(event), at)
                 }
                 Err(error) => {
                     let line = error.marker().line() + part.lines_before;
@@ -77,6 +90,22 @@ pub(crate) fn parse(text: &str, dialect: Dialect) -> (Vec<Node>, Vec<Fault>) {
         }
     }
     (builder.documents, builder.faults)
+}
+
+/// Whether a later one of the lines of an unquoted value looks like an item or an entry that is indented too far.
+fn swallows_an_entry(lines: &[&str]) -> bool {
+    /// PyYAML, Kustomize and Helm break a value at any space after this column.
+    const WRAPPED_AT: usize = 80;
+    let looks_like_entry = |line: &str| {
+        let word = line.split_whitespace().next().unwrap_or_default();
+        word == "-"
+            || word.contains('=') && !word.starts_with('-')
+            || word.contains(':') && !word.contains("://")
+    };
+    // A dash is rare at the break of a generated value, and a long argument is not.
+    let is_item = |line: &&str| line.trim_start().starts_with("- ");
+    lines.iter().filter(|line| is_item(line)).count() > 1
+        || lines.windows(2).any(|pair| pair[0].chars().count() < WRAPPED_AT && looks_like_entry(pair[1]))
 }
 
 fn plain_fault(at: Span, message: &str, help: Option<&str>) -> Fault {

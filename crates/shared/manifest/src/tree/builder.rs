@@ -7,8 +7,7 @@ use saphyr_parser::{Event, ScalarStyle, Tag};
 
 use super::node::{Node, Size, Span, Value};
 use super::{
-    Dialect, MANY_LINES, MAX_ALIASED_NODES, MAX_DEPTH, MAX_NODES, Scalar, anchor_of_other_document,
-    plain_fault, syntax,
+    Dialect, MAX_ALIASED_NODES, MAX_DEPTH, MAX_NODES, Scalar, anchor_of_other_document, plain_fault, syntax,
 };
 use crate::characters;
 use crate::document::MAX_BYTES;
@@ -116,10 +115,6 @@ impl Builder {
             *key = Some((text, span));
             return Ok(());
         }
-        if span.length == MANY_LINES && plain && self.dialect == Dialect::Manifest {
-            let help = "quote it to join the lines, or write `|` and the lines below; is the next line indented too far?";
-            self.fault(span, "this value runs on over more than one line".to_owned(), Some(help));
-        }
         self.node(
             Node { value: Value::Scalar(Scalar::new(text, plain)), span, key: None, tag: marks.tag },
             marks.anchor,
@@ -218,9 +213,6 @@ impl Builder {
                 let Some((key, span)) = key.take() else { return Ok(()) };
                 node.key = Some(span);
                 match keys.entry(key.clone()) {
-                    _ if key == "<<" && self.dialect == Dialect::Manifest => {
-                        self.faults.push(merge_key(span))
-                    }
                     _ if key == "<<" => self.faults.extend(merge(node, merged).err()),
                     Entry::Occupied(first) => {
                         let fault = duplicate_key(&key, span, *first.get());
@@ -265,11 +257,6 @@ fn merge(node: Node, merged: &mut Vec<(String, Node)>) -> Result<(), Fault> {
         merged.extend(entries);
     }
     Ok(())
-}
-
-fn merge_key(at: Span) -> Fault {
-    let help = "write the entries out; an alias (`env: *common`) takes over a whole value";
-    plain_fault(at, "merge keys (`<<`) are not part of YAML 1.2", Some(help))
 }
 
 fn duplicate_key(key: &str, at: Span, first: Span) -> Fault {

@@ -147,3 +147,17 @@ mod timed {
         assert_eq!(variable(&few).len(), long.len());
     }
 }
+
+#[test]
+fn wrapped_values_and_merge_keys_are_read() {
+    let long = "word ".repeat(16);
+    let text = format!(
+        "apiVersion: wharf/v1\nkind: Service\nmetadata: {{name: web, labels: &common {{A: one, B: two}}}}\nspec:\n  \
+         image: web\n  env:\n    <<: *common\n    B: by\n      hand\n    C: {long}\n      - D=generated\n"
+    );
+    let service = manifest::parse("web.yaml", &text).unwrap().into_services().remove(0);
+    let expected = ["one", "by hand", &format!("{long}- D=generated")].map(model::EnvValue::from);
+    assert_eq!(Vec::from_iter(service.spec.template.main.env.values().cloned()), expected);
+    let items = text.replace("  image: web\n", "  image: web\n  command:\n  - sh\n    - run\n");
+    assert!(manifest::parse("web.yaml", &items).unwrap_err().to_string().contains("runs on"));
+}

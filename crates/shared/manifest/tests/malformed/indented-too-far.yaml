@@ -6,5 +6,5 @@ spec:
   replicas: 3
   env:
     A: one
-      two
+      B=two
   image: web:1
