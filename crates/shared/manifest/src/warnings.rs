@@ -2,6 +2,7 @@
 
 mod routes;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{Mode, ServiceSpec};
 
 use crate::characters::{corrected, describe, is_quote, is_stray, look_alike};
@@ -38,7 +39,39 @@ pub(crate) fn of_spec(document: &Node, spec: &ServiceSpec) -> Vec<Fault> {
         pre_deploy_without_volumes(document, spec),
         rules_on_host_network(document, spec),
     ];
-    own.into_iter().flatten().chain(routes::of(document, spec)).collect()
+    let mut unexpanded = Vec::new();
+    document.at(&["spec"]).inspect(|spec| unexpanded_variables(spec, &mut unexpanded));
+    own.into_iter().flatten().chain(unexpanded).chain(routes::of(document, spec)).collect()
+}
+
+/// Kubernetes replaces `$(NAME)` in a container with the value of its variable.
+fn unexpanded_variables(node: &Node, found: &mut Vec<Fault>) {
+    fn parts(node: &Node) -> Vec<&Node> {
+        match &node.value {
+            Value::Map(entries) => entries.iter().map(|(_, part)| part).collect(),
+            Value::List(items) => items.iter().collect(),
+            Value::Scalar(_) => Vec::new(),
+        }
+    }
+    for key in ["command", "args", "env"].into_iter().filter(|_| node.at(&["env"]).is_some()) {
+        for text in node.at(&[key]).into_iter().flat_map(parts) {
+            let Value::Scalar(scalar) = &text.value else { continue };
+            let is_unexpanded = |name: &&str| {
+                node.at(&["env", name]).is_some()
+                    && (key == "env" || node.at(&["commandValues", name]).is_none())
+            };
+            let mut names = scalar.text.split("$(").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+            let Some(name) = names.find(is_unexpanded) else { continue };
+            let help = match key {
+                "env" => "write the value itself, or use `template` for the values of configs and secrets"
+                    .to_owned(),
+                _ => format!("add `{name}` to `commandValues`, or let a shell expand `${name}`"),
+            };
+            let message = format!("`$({name})` stays as it is, unlike in Kubernetes");
+            found.push(Fault { message, at: text.place(), related: None, help: Some(help) });
+        }
+    }
+    parts(node).into_iter().for_each(|part| unexpanded_variables(part, found));
 }
 
 /// Warns that the data in a writable host path stays behind when a replica changes its node.
@@ -112,6 +145,7 @@ fn visit(node: &Node, path: &mut Path, values: Values, is_exact: bool, found: &m
                 .or_else(|| hidden(scalar, path, is_exact))
                 .or_else(|| dash(scalar, path).filter(|_| is_exact))
                 .or_else(|| undeclared_variable(scalar, path).filter(|_| values == Values::Hidden))
+                .or_else(|| encoded(scalar, path).filter(|_| values == Values::Hidden))
                 .or_else(|| mode(scalar, path))
                 .or_else(|| cores(scalar, path));
             found.extend(warning.map(|(message, help)| Fault {
@@ -168,6 +202,18 @@ fn undeclared_variable(scalar: &Scalar, path: &Path) -> Warning {
     (is_variable_name(name) && !scalar.is_substituted).then(|| {
         let message = format!("`{path}` looks like a variable, but is stored as text");
         (message, "declare the variable in this document: `variables: { NAME: }`".to_owned())
+    })
+}
+
+/// The `data` of a secret is base64 in Kubernetes. Random keys hardly ever decode to readable text.
+fn encoded(scalar: &Scalar, path: &Path) -> Warning {
+    // Short words without padding can be base64 by chance.
+    let min_bytes = if scalar.text.ends_with('=') { 4 } else { 6 };
+    let is_readable = |byte: &u8| byte.is_ascii_graphic() || b" \n".contains(byte);
+    let decoded = STANDARD.decode(&scalar.text).ok().filter(|_| path.to_string().starts_with("data."))?;
+    (decoded.len() >= min_bytes && decoded.iter().all(is_readable) && !scalar.is_substituted).then(|| {
+        let message = format!("`{path}` looks like base64, which is stored as it is, unlike in Kubernetes");
+        (message, "write the value itself, unless the program expects base64".to_owned())
     })
 }
 
