@@ -2,6 +2,7 @@
 //! they name. [`projects`] decides which of them are Compose projects. Start at [`read_named`].
 
 mod disk;
+pub mod env_files;
 pub mod file_archive;
 mod files;
 pub mod projects;
@@ -12,20 +13,20 @@ pub mod value_folder;
 
 use std::{
     cell::RefCell,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
 use client::text::count;
 use compose::{Reading, Translation};
 use deploy_planner::{Input, Needs};
-use manifest::{Errors, Inputs, Manifests, Source, Style, TargetNamespace};
-use model::{Name, value_set::MAX_SET_BYTES};
+use manifest::{DeclaredValues, Errors, Form, Inputs, Manifests, Source, Style, TargetNamespace};
+use model::{Declaration, Name, ValueSetDeclaration, value_set::MAX_SET_BYTES};
 
 use crate::{
     args::{Global, ManifestFiles, OptionSource, ProjectFiles, Variables, target::Target},
     exit::{Code, Failure},
-    output::{masks, report},
+    output::{masks, report, warn_of},
 };
 pub use disk::metadata;
 use files::{File, Origin, collect};
@@ -82,6 +83,23 @@ pub async fn read_project(
     Ok(input(global, Manifests::default(), translations, &projects))
 }
 
+/// Reads the manifests that `convert` names, or else its Compose project.
+pub async fn read_for_conversion(global: &Global, project: &ProjectFiles) -> Result<Input, Failure> {
+    let ProjectFiles { files, variables } = project;
+    // Standard input and pipes can be read only once.
+    let is_stream =
+        |path: &PathBuf| path == Path::new("-") || path.exists() && !path.is_dir() && !path.is_file();
+    let names_manifests = |path: &PathBuf| match path.is_dir() {
+        true => projects::usual_files(path).is_empty() && files::names_api_version(path),
+        false => std::fs::read_to_string(path)
+            .is_ok_and(|text| text.contains("wharf/v1") && !projects::is_compose(&text)),
+    };
+    match files.iter().any(|path| is_stream(path) || names_manifests(path)) {
+        true => read_with(global, files, variables, Reason::Deploy).await,
+        false => read_project(global, project, &[]).await,
+    }
+}
+
 /// Like [`read_project`], for commands that work without the files. Prints nothing.
 pub async fn translate_if_valid(
     global: &Global,
@@ -126,6 +144,17 @@ fn default_namespace<'a>(global: &'a Global, translations: &'a [Translation]) ->
     if let [only] = translations { &only.namespace } else { &global.namespace }
 }
 
+/// Returns the manifest of an object.
+pub fn document(object: &Declaration) -> serde_json::Value {
+    match object {
+        Declaration::Service(service) => manifest::to_json(service, Form::Short),
+        Declaration::ValueSet(ValueSetDeclaration { key, labels, annotations, values, merge: _ }) => {
+            manifest::values_to_json(DeclaredValues { key, labels, annotations, values: values.as_ref() })
+        }
+        Declaration::Namespace(namespace) => manifest::namespace_to_json(namespace.into(), Form::Short),
+    }
+}
+
 pub fn print_warnings(input: &Input) {
     report(&manifest::render_warnings(&input.manifests.warnings, &Style::COLOURS));
 }
@@ -150,8 +179,13 @@ async fn read_with(
             projects.add_file(file);
         }
     }
-    let parser =
-        Parser { global, variables, reason, declared: RefCell::default(), values: RefCell::default() };
+    let of_files = env_files::read(if projects.is_empty() { &variables.compose.env_files } else { &[] })?;
+    // Errors quote the values of fields.
+    env_files::passwords(&of_files, &of_files.keys().cloned().collect())
+        .iter()
+        .for_each(|(_, value)| masks::add(value));
+    let (declared, values) = Default::default();
+    let parser = Parser { global, variables, of_files: &of_files, reason, declared, values };
     let mut parsed = parser.parse(&files, &global.namespace);
     // A folder can also contain YAML files that are values of its configs, and no manifests.
     let before = files.len();
@@ -173,6 +207,9 @@ async fn read_with(
     let mut input = input(global, manifests, translations, &projects);
     if reason != Reason::Deletion {
         input.check(Needs::All)?;
+        let passwords = env_files::passwords(&of_files, &parser.declared.borrow());
+        warn_of(&env_files::exposed(&input.manifests.objects, &passwords));
+        input.passwords = passwords.into_iter().map(|(_, value)| value.as_str().into()).collect();
     }
     // Standard input and pipes belong to the current folder.
     if let Some(first) =
@@ -197,6 +234,8 @@ enum Reason {
 struct Parser<'a> {
     global: &'a Global,
     variables: &'a Variables,
+    /// The variables of `--env-file`.
+    of_files: &'a BTreeMap<String, String>,
     reason: Reason,
     /// The names of variables.
     declared: RefCell<BTreeSet<String>>,
@@ -213,7 +252,9 @@ impl Parser<'_> {
         let variable = |name: &str| {
             self.declared.borrow_mut().insert(name.to_owned());
             let set = self.variables.set.iter().rev().find(|(set, _)| set == name);
-            set.map(|(_, value)| value.clone()).or_else(|| std::env::var(name).ok())
+            set.map(|(_, value)| value.clone())
+                .or_else(|| std::env::var(name).ok())
+                .or_else(|| self.of_files.get(name).cloned())
         };
         let read_file = |manifest: &str, path: &str| {
             self.values.borrow_mut().extend(value_path(manifest, path).canonicalize());

@@ -49,6 +49,7 @@ mod quantities;
 use manifest::Errors;
 use model::Name;
 
+pub use credentials::is_credential;
 pub use faults::Fault;
 pub use keys::keys_manual;
 pub use lifecycle::RESTARTS_WITH;

@@ -21,6 +21,8 @@ pub struct Input {
     /// The images that projects can build, also if their builds are skipped.
     pub buildable: BTreeSet<String>,
     pub stored_variables: Vec<StoredVariables>,
+    /// The passwords that manifests have from `--env-file`, the longest first.
+    pub passwords: Vec<model::SecretBytes>,
 }
 
 #[derive(Clone, Debug)]
@@ -78,6 +80,7 @@ impl Input {
             namespace,
             ignored_namespace: None,
             stored_variables: Vec::new(),
+            passwords: Vec::new(),
         }
     }
 

@@ -228,3 +228,22 @@ fn a_project_with_the_socket_of_docker_is_converted_but_not_applied() {
         project.check(line, code, "the service `my_app` needs Docker's socket");
     }
 }
+
+#[test]
+fn convert_checks_manifests_with_an_env_file_and_prints_no_password() {
+    let manifests = "{apiVersion: wharf/v1, kind: Service, variables: {TAG: , DB_PASSWORD: }, metadata: {name: web}, \
+        spec: {image: 'web:${TAG}', env: {URL: 'db://app:${DB_PASSWORD}@db'}}}\n---\n\
+        {apiVersion: wharf/v1, kind: Secret, metadata: {name: key}, data: {a: hidden-too}}\n";
+    let project =
+        Project::new(Script::default(), &[("web.yaml", manifests), ("a.env", "TAG=7\nDB_PASSWORD=hidden\n")]);
+    let run = |line| ended(project.command(line).env("WHARF_SOCKET", "/missing").output().expect("it runs"));
+    let printed = run("convert -f web.yaml --env-file a.env");
+    assert!(
+        printed.code == 0 && printed.stdout.contains("web:7") && printed.stdout.contains("app:***@db"),
+        "{printed:#?}"
+    );
+    assert!(printed.stderr.contains("has the value of DB_PASSWORD"), "{printed:#?}");
+    assert!(!format!("{printed:?}").contains("hidden"), "{printed:#?}");
+    assert_eq!(run("convert -f .").code, 2);
+    project.fake.stop();
+}

@@ -19,7 +19,7 @@ const HEADING: &str = "Options for Compose files";
 /// The options with which `docker compose` reads a project.
 #[derive(Clone, Debug, Default, PartialEq, Eq, ClapArgs)]
 pub struct ComposeOptions {
-    /// Read variables from this file instead of .env (repeatable)
+    /// Read variables from this file; a Compose project then ignores .env (repeatable)
     #[arg(long = "env-file", value_name = "FILE", help_heading = HEADING)]
     pub env_files: Vec<PathBuf>,
     /// Also use the services of this profile (repeatable)

@@ -289,7 +289,7 @@ pub enum Verb {
         /// The block, whose files go to blocks/BLOCK
         block: Block,
     },
-    /// Print a Compose project as manifests
+    /// Print a Compose project as manifests, or check manifests without a cluster
     Convert(Convert),
     /// Deploy the Compose project in this folder, and follow its logs
     Up {

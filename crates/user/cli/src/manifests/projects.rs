@@ -111,11 +111,11 @@ impl<'a> Projects<'a> {
 
     /// Translates all projects. Their warnings include those from loading.
     pub fn translate(&self, global: &Global) -> Result<Vec<Translation>, Failure> {
-        if self.paths.is_empty() && self.variables.compose != ComposeOptions::default() {
-            let message = "--env-file, --profile, --project-directory and --project-name need a Compose file";
-            return Err(
-                Failure::new(message).help("manifests get variables from `--set` and the environment")
-            );
+        let of_projects = ComposeOptions { env_files: Vec::new(), ..self.variables.compose.clone() };
+        if self.paths.is_empty() && of_projects != ComposeOptions::default() {
+            return Err(Failure::new(
+                "--profile, --project-directory and --project-name need a Compose file",
+            ));
         }
         let translate = |paths: &Vec<PathBuf>| {
             self.translate_one(global, paths).map_err(|errors| invalid(&errors, FORMAT))

@@ -18,6 +18,12 @@ fn names_credential(name: &str) -> bool {
             || words.any(|word| WORD_ENDS.iter().any(|end| word.ends_with(end))))
 }
 
+/// Whether the name or the value of a variable shows that it is a credential.
+pub fn is_credential(name: &str, value: &str) -> bool {
+    let has_name = names_credential(name) && !matches!(name, "PWD" | "OLDPWD");
+    (has_name && !is_empty_or_boolean(value)) || url_passwords(value).next().is_some()
+}
+
 fn is_empty_or_boolean(value: &str) -> bool {
     ["", "true", "false", "yes", "no", "on", "off"].iter().any(|word| word.eq_ignore_ascii_case(value))
 }
@@ -30,9 +36,7 @@ fn url_passwords(text: &str) -> impl Iterator<Item = &str> {
 /// Whether a variable of a scalar has the name of a credential, or has or is the password of a URL.
 fn is_evident(variable: &Variable, scalar: &Scalar) -> bool {
     let Variable { name, value } = variable;
-    let has_name = names_credential(name) && !matches!(name.as_str(), "PWD" | "OLDPWD");
-    (has_name && !is_empty_or_boolean(value))
-        || url_passwords(value).next().is_some()
+    is_credential(name, value)
         || (!value.is_empty() && url_passwords(&scalar.text).any(|password| password == value))
 }
 

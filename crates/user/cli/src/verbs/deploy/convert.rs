@@ -1,21 +1,21 @@
-//! `wharf convert`: prints a Compose project as manifests, which have the same result as the project.
+//! `wharf convert`: prints a Compose project as manifests with the same result, or manifests with their variables replaced.
 
 use client::text::lines;
 use deploy_planner::{Input, Needs, local_data};
-use manifest::{DeclaredValues, Form, Style};
-use model::{Declaration, Kind, Mode, ServiceDeclaration, ValueSetDeclaration};
+use manifest::{Form, Style};
+use model::{Declaration, Kind, Mode, ServiceDeclaration};
 use serde_json::Value as Json;
 
 use crate::{
     args::{self, Global, Output},
     exit::{Code, Failure},
-    manifests,
+    manifests::{self, env_files},
     output::{eprint, print, report, shown, warn_of},
 };
 
 /// Translates a project, and prints all that would differ from Docker or prevent a deploy.
 pub async fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
-    let input = manifests::read_project(global, project, &[]).await?;
+    let input = manifests::read_for_conversion(global, project).await?;
     input.check(Needs::All)?;
     let mut obstacles =
         Vec::from_iter(input.projects.iter().flat_map(|it| &it.obstacles).map(|it| &it.problem));
@@ -30,10 +30,13 @@ pub async fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure>
     let mut objects = input.manifests.objects.clone();
     for secret in objects.iter_mut().filter(|object| object.kind() == Kind::Secret) {
         if let Declaration::ValueSet(secret) = secret {
-            secret.values.take_if(|_| has_stored_variables(&input));
+            secret.values.take_if(|_| hides_secrets(&input));
         }
     }
-    let documents: Vec<Json> = objects.iter().map(document).collect();
+    let mut documents: Vec<Json> = objects.iter().map(document).collect();
+    for password in input.passwords.iter().map(|password| String::from_utf8_lossy(&password.0)) {
+        documents.iter_mut().for_each(|document| _ = env_files::hide(document, &password));
+    }
     let text = match &args.format.output {
         Output::Table | Output::Wide | Output::Yaml => {
             documents.iter().map(manifest::yaml).collect::<Vec<_>>().join("---\n")
@@ -52,6 +55,10 @@ pub async fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure>
     Ok(Code::Done)
 }
 
+fn hides_secrets(input: &Input) -> bool {
+    input.projects.is_empty() || has_stored_variables(input)
+}
+
 fn has_stored_variables(input: &Input) -> bool {
     input.stored_variables.iter().any(|stored| stored.values.is_some())
 }
@@ -61,13 +68,7 @@ fn name(object: &Declaration) -> String {
 }
 
 fn document(object: &Declaration) -> Json {
-    match object {
-        Declaration::Service(service) => service_document(service),
-        Declaration::ValueSet(ValueSetDeclaration { key, labels, annotations, values, merge: _ }) => {
-            manifest::values_to_json(DeclaredValues { key, labels, annotations, values: values.as_ref() })
-        }
-        Declaration::Namespace(namespace) => manifest::namespace_to_json(namespace.into(), Form::Short),
-    }
+    object.as_service().map_or_else(|| manifests::document(object), service_document)
 }
 
 /// A manifest without `replicas` keeps the number that the service has, so the field is more than its default.
@@ -88,7 +89,10 @@ fn notes(input: &Input) -> Vec<String> {
     if has_stored_variables(input) {
         notes.push("the output lacks the values of secrets, which stay in the cluster".to_owned());
     } else if input.manifests.objects.iter().any(|object| object.kind() == Kind::Secret) {
-        notes.push("the output contains the values of secrets; do not commit it as it is".to_owned());
+        notes.push(match hides_secrets(input) {
+            true => "the output lacks the values of secrets".to_owned(),
+            false => "the output contains the values of secrets; do not commit it as it is".to_owned(),
+        });
     }
     for (namespace, build) in input.builds() {
         let (service, image) = (&build.service, &build.image);

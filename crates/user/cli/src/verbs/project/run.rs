@@ -66,7 +66,8 @@ pub(super) async fn run(
     input.only(std::slice::from_ref(&key), Dependencies::included_if(!args.no_deps))?.check_runnable()?;
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;
     let mut settings = command::settings(global, &files, args.process.clone()).await?;
-    settings.env.splice(0..0, variables_of_files(&args.env_from_file)?);
+    let of_files = manifests::env_files::read(&args.env_from_file)?;
+    settings.env.splice(0..0, of_files.iter().map(|(name, value)| format!("{name}={value}")));
     let client = &mut connect(global).await?;
     let (tty, stdin) = (command::has_terminal(&args.streams), args.streams.interactive);
     settings.keep_entrypoint = args.entrypoint.is_none();
@@ -412,17 +413,4 @@ fn mount(job: &mut ServiceDeclaration, volumes: Vec<Mount>, binds: &[Bind]) -> R
         }
     }
     Ok(())
-}
-
-fn variables_of_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Failure> {
-    let mut entries = Vec::new();
-    for path in paths {
-        let bytes = std::fs::File::open(path)
-            .and_then(|file| manifests::read_limited(file, manifest::MAX_FILE_BYTES));
-        let parsed =
-            manifest::env_file::parse(bytes.or_cannot("read", path)?, &|name| std::env::var(name).ok());
-        let variables = parsed.or_cannot("read", path)?.variables;
-        entries.extend(variables.into_iter().map(|(name, variable)| format!("{name}={}", variable.value)));
-    }
-    Ok(entries)
 }
