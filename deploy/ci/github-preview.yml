@@ -46,7 +46,9 @@ jobs:
             wharf image push "web:$GITHUB_SHA"
             wharf apply --wait --file service.yaml --set "VERSION=$GITHUB_SHA" --set "SITE=$SITE"
           else
-            wharf apply --wait --prune --namespace "$WHARF_NAMESPACE" --file compose.yaml --file compose.ci.yaml
+            # The override file is that of a laptop, so it is left out.
+            for base in compose.yaml compose.yml docker-compose.yml docker-compose.yaml; do [ ! -e "$base" ] || break; done
+            wharf up --detach --remove-orphans --namespace "$WHARF_NAMESPACE" --file "$base" --file compose.ci.yaml
           fi
       - name: Delete
         if: github.event.action == 'closed'

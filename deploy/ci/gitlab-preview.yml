@@ -26,7 +26,9 @@ preview:
         wharf image push "web:$CI_COMMIT_SHA"
         wharf apply --wait --file service.yaml --set "VERSION=$CI_COMMIT_SHA" --set "SITE=$SITE"
       else
-        wharf apply --wait --prune --namespace "$WHARF_NAMESPACE" --file compose.yaml --file compose.ci.yaml
+        # The override file is that of a laptop, so it is left out.
+        for base in compose.yaml compose.yml docker-compose.yml docker-compose.yaml; do [ ! -e "$base" ] || break; done
+        wharf up --detach --remove-orphans --namespace "$WHARF_NAMESPACE" --file "$base" --file compose.ci.yaml
       fi
 
 # GitLab starts this job when the merge request is merged or closed.

@@ -6,9 +6,8 @@ spec:
   domains: [shop.example.com]
   # Previews run code that nobody has reviewed yet, and must not connect to production.
   allowFrom: [{namespace: shop}]
-  limits: {cpu: 8, memory: 8Gi, replicas: 20, imageStorage: 20Gi, objects: 1000, configStorage: 8Mi}
-  # For containers without limits, as in most Compose files.
-  defaults: {cpu: 1, memory: 1Gi}
+  # Limits of CPU and memory would need `defaults`, which restart the services that have no limits of their own.
+  limits: {replicas: 20, imageStorage: 20Gi, objects: 1000, configStorage: 8Mi}
 ---
 # Each namespace shop-pr-* gets these settings.
 apiVersion: wharf/v1
@@ -25,5 +24,6 @@ spec:
     publishedPorts: 0
     objects: 100
     configStorage: 4Mi
+  # For containers without limits, as in most Compose files.
   defaults: {cpu: 500m, memory: 512Mi}
   previews: {max: 10, deleteAfter: 7d}
