@@ -1,10 +1,14 @@
 //! `wharf oidc` manages the rules by which CI jobs log in, and `wharf login` prints the access token of such a job.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use client::{text::one_line, views};
 use model::{Millis, OidcRule, RoleBinding, Scope, Timestamp};
 use proto::v1;
+use trust::token::login::Locator;
 
 use crate::{
     args::{Global, ListOptions, NewRule, Oidc},
@@ -15,7 +19,7 @@ use crate::{
     output::{
         clock::{self, Clock},
         format::List,
-        print, report, say,
+        print, report, say, warn_of,
     },
 };
 
@@ -40,10 +44,28 @@ pub async fn run(global: &Global, verb: Oidc) -> Result<Code, Failure> {
         Oidc::Cluster { addresses } => {
             let answer =
                 connect(global).await?.oidc().get_locator(v1::GetLocatorRequest { addresses }).await?;
-            print(&format!("{}\n", answer.into_inner().locator))?;
+            let locator = answer.into_inner().locator;
+            print(&format!("{locator}\n"))?;
+            if locator
+                .parse::<Locator>()
+                .is_ok_and(|it| it.addresses.iter().all(|address| is_private(address)))
+            {
+                warn_of(&[
+                    "these addresses are private, so hosted runners cannot reach them; --address names others",
+                ]);
+            }
         }
     }
     Ok(Code::Done)
+}
+
+fn is_private(address: &str) -> bool {
+    match address.parse::<SocketAddr>().map(|address| address.ip()) {
+        // 100.64.0.0/10 is the shared range of providers and of Tailscale (RFC 6598).
+        Ok(IpAddr::V4(ip)) => ip.is_private() || ip.is_loopback() || ip.to_bits() >> 22 == 0x191,
+        Ok(IpAddr::V6(ip)) => ip.is_unique_local() || ip.is_loopback(),
+        Err(_) => false,
+    }
 }
 
 async fn add(global: &Global, new: NewRule) -> Result<(), Failure> {
