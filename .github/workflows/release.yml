@@ -66,7 +66,10 @@ jobs:
       - uses: actions/download-artifact@v4
         with: {pattern: files-*, merge-multiple: true, path: target/published}
       - run: deploy/releasing/index target/published
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/published/*
+      # A release candidate must not become `releases/latest`.
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes "--prerelease=$PRERELEASE" target/published/*
+        env:
+          PRERELEASE: ${{ contains(github.ref_name, '-') }}
 
   # Homebrew installs formulae only from taps. The variable names a repository such as OWNER/homebrew-tap.
   tap:
