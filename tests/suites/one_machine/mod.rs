@@ -37,6 +37,8 @@ mod route_visibility;
 mod routes;
 mod run;
 mod settings;
+#[cfg(target_arch = "x86_64")]
+mod socketcall;
 mod start_cost;
 mod storage;
 mod values;

@@ -168,7 +168,7 @@ fn nodes_refuse_only_what_ci_could_have_written() {
     };
     expect(&cluster.apply("old", &with_host_ids("old")), true, "");
     let created = cluster.wharf(&["token", "create", "job", "--role", "ci", "--namespace", "default"]);
-    expect(&created, true, "also running ones: default");
+    expect(&created, true, "at their next start: default");
     let ci = Cli::with_token(created.stdout.trim());
     let refusal = "would have the user ids of the host";
     expect(&apply_as(&ci, &cluster, "default", &with_host_ids("new")), false, refusal);

@@ -237,6 +237,26 @@ pub(crate) fn network_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
     denied.map(warning).collect()
 }
 
+/// Returns a warning if `socketcall` of a service has no effect, or none on its running containers.
+pub(crate) fn socketcall_warning((before, after): (&State, &State), key: &ServiceKey) -> Option<String> {
+    let service = after.service(key)?;
+    let is_allowed = after.allows_socketcall(key);
+    if service.spec.socketcall && !is_allowed {
+        return Some(format!(
+            "`socketcall` (`seccomp:unconfined`) is ignored, because namespace {} is restricted and lacks the grant \
+             `privileged`",
+            key.namespace
+        ));
+    }
+    let keeps_running = !service.spec.is_job() && before.service(key)?.revision == service.revision;
+    (keeps_running && is_allowed != before.allows_socketcall(key)).then(|| {
+        format!(
+            "running containers keep their rule for `socketcall` (`seccomp:unconfined`); `wharf restart {key}` applies \
+             the new one"
+        )
+    })
+}
+
 /// Returns sentences about the backup settings of a service that have no effect.
 pub(crate) fn backup_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
     let Some(spec) = state.service(key).filter(|it| it.deleting_since.is_none()).map(|it| &it.spec) else {

@@ -460,6 +460,7 @@ fn applied_service(
     let warnings = of_data
         .chain(applies::network_warnings(&command.after, &service))
         .chain(applies::backup_warnings(&command.after, &service))
+        .chain(applies::socketcall_warning((before, &command.after), &service))
         .collect();
     let notes = located.notes.iter().filter(|(key, _)| *key == service).map(|(_, text)| text.clone());
     Applied::Service(AppliedService {

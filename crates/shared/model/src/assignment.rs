@@ -26,6 +26,8 @@ pub struct Assignment {
     pub skips_scripts: bool,
     /// Whether the service has [`crate::ContainerFiles::Keep`].
     pub keeps_files: bool,
+    /// Whether [`crate::ServiceSpec::socketcall`] is set, and the namespace may use it.
+    pub allows_socketcall: bool,
     pub instruction: Instruction,
     /// See [`crate::ServiceSpec::check_timing`].
     pub check_timing: CheckTimings,

@@ -174,8 +174,8 @@ impl FeatureLevel {
     /// `failover` of templates and namespaces, and reading files from other copies of a volume.
     pub const PROJECT_FAILOVER: FeatureLevel = FeatureLevel(24);
     /// Releases that pause their rollouts or outlast a canary, the history of changes by hand, [`crate::Handover`],
-    /// `allowDowngrade` and `failOpen`. Only servers need this level, but older agents ignore `failOpen` for their own
-    /// replicas.
+    /// `allowDowngrade`, `failOpen`, `socketcall`, and the variables of previews. Only servers need this level, but older
+    /// agents ignore `failOpen` and `socketcall` for their own replicas.
     pub const GOVERNING_RELEASES: FeatureLevel = FeatureLevel(25);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);

@@ -47,6 +47,8 @@ pub struct ServiceSpec {
     pub serve_unready: bool,
     /// Whether routes use every [`crate::Fallback`] while no replica is ready.
     pub fail_open: bool,
+    /// Whether 32-bit programs may create sockets with `socketcall`, whose families a filter cannot restrict.
+    pub socketcall: bool,
     pub routes: Vec<Route>,
     /// Further names of the service for the replicas of its namespace, in lower case.
     pub aliases: Vec<String>,
@@ -84,6 +86,7 @@ impl ServiceSpec {
             prefer_local: false,
             serve_unready: false,
             fail_open: false,
+            socketcall: false,
             routes: Vec::new(),
             aliases: Vec::new(),
             networks: Vec::new(),
@@ -145,6 +148,7 @@ impl ServiceSpec {
             prefer_local,
             serve_unready,
             fail_open,
+            socketcall,
             routes,
             aliases,
             networks,
@@ -177,6 +181,7 @@ impl ServiceSpec {
             (*check_timing != new.check_timing, "`checkTiming`"),
             (*repairs != new.repairs, "repairs"),
             (*replication != new.replication, "replication"),
+            (*socketcall != new.socketcall, "`socketcall`"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -223,6 +228,7 @@ impl ServiceSpec {
             prefer_local,
             serve_unready,
             fail_open,
+            socketcall,
             routes,
             aliases,
             networks,
@@ -273,7 +279,10 @@ impl ServiceSpec {
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),
-            (!update.allow_downgrade.is_empty() || *fail_open, FeatureLevel::GOVERNING_RELEASES),
+            (
+                !update.allow_downgrade.is_empty() || *fail_open || *socketcall,
+                FeatureLevel::GOVERNING_RELEASES,
+            ),
         ];
         let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));
         used.chain([access, mode, placement.needs()]).fold(template.needs(), FeatureLevel::max)

@@ -58,6 +58,7 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 stop_first: assignment.is_stop_first,
                 skips_scripts: assignment.skips_scripts,
                 keeps_files: assignment.keeps_files,
+                allows_socketcall: assignment.allows_socketcall,
                 instruction: Some(&assignment.instruction).filter(|given| given.number > 0).map(Into::into),
                 check_timing: assignment
                     .check_timing
@@ -109,6 +110,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         is_stop_first: wire.stop_first,
         skips_scripts: wire.skips_scripts,
         keeps_files: wire.keeps_files,
+        allows_socketcall: wire.allows_socketcall,
         instruction: field::optional(wire.instruction, "instruction")?.unwrap_or_default(),
         check_timing: wire.check_timing.into_iter().map(timing).collect::<Result<_, DecodeError>>()?,
         initializes: wire.initializes,

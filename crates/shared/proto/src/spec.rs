@@ -80,6 +80,7 @@ table::conversions! {
         replication: value(v1::Replication),
         serve_unready: same,
         fail_open: same,
+        socketcall: same,
         routes: list,
         aliases: same,
         image_volumes: value(v1::ImageVolumes),

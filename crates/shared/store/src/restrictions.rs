@@ -69,6 +69,14 @@ impl State {
         })
     }
 
+    /// Whether a service has `socketcall`, and may use it. It opens socket families that reach beyond the replica.
+    pub fn allows_socketcall(&self, key: &ServiceKey) -> bool {
+        self.service(key).is_some_and(|service| {
+            service.spec.socketcall
+                && self.restriction(key, service.revision).is_none_or(|rules| rules.allows_host_users)
+        })
+    }
+
     /// Whether a service does not run in a drill, because it could reach the outside.
     pub fn could_leave_drill(&self, service: &model::Service) -> bool {
         self.target_template(service).and_then(way_out).is_some()

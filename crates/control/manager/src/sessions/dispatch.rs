@@ -30,6 +30,7 @@ pub(super) struct Wanted {
     desired: Desired,
     instruction: Instruction,
     keeps_files: bool,
+    allows_socketcall: bool,
     start: Option<MemberStart>,
 }
 
@@ -92,6 +93,7 @@ impl<C: Codec> Manager<C> {
         let service = self.state.service(&replica.service).filter(|_| replica.run.is_none());
         Wanted {
             keeps_files: service.is_some_and(|service| service.spec.container_files == ContainerFiles::Keep),
+            allows_socketcall: self.state.allows_socketcall(&replica.service),
             start: self.state.membership_of(replica).map(|membership| membership.start),
             desired: self.desired_on_node(now, replica, sent.map(|sent| sent.desired)),
             instruction: self.instruction_on_node(now, replica, sent.map(|sent| sent.instruction)),
@@ -152,7 +154,7 @@ impl Session {
 fn assignment(
     state: &State,
     id: ReplicaId,
-    Wanted { desired, instruction, keeps_files, start: _ }: Wanted,
+    Wanted { desired, instruction, keeps_files, allows_socketcall, start: _ }: Wanted,
     restrictions: &Restrictions,
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;
@@ -180,6 +182,7 @@ fn assignment(
         desired,
         instruction,
         keeps_files,
+        allows_socketcall,
         template: state.with_common_sizes(&replica.service, template),
         volumes,
         attempt: state.attempt_rules(replica),

@@ -39,6 +39,7 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         attempt: None,
         skips_scripts: false,
         keeps_files: false,
+        allows_socketcall: false,
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,

@@ -338,6 +338,7 @@ impl TestHost {
             attempt: None,
             skips_scripts: false,
             keeps_files: false,
+            allows_socketcall: false,
             instruction: Default::default(),
             check_timing: Default::default(),
             initializes: false,

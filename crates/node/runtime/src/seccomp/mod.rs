@@ -7,7 +7,7 @@ mod names;
 mod profile;
 
 pub use compile::SeccompError;
-pub use profile::default_profile;
+pub use profile::{allow_socketcall, default_profile};
 
 use std::sync::Mutex;
 

@@ -106,8 +106,7 @@ pub fn default_profile<S: AsRef<str>>(capabilities: &[S]) -> LinuxSeccomp {
     rules.extend((first + 1..second).map(|family| allow("socket", vec![between(family)])));
     rules.push(allow("socket", vec![argument(0, LinuxSeccompOperator::ScmpCmpGt, second)]));
     // `socketcall` passes the family in memory, which a filter cannot read. It is therefore not allowed to create
-    // sockets, because it could bypass the refused families. Only 32-bit programs have this call, and newer ones use
-    // `socket`.
+    // sockets, because it could bypass the refused families. Only 32-bit programs have this call.
     let other_than_socket = argument(0, LinuxSeccompOperator::ScmpCmpNe, SOCKETCALL_SOCKET);
     rules.push(allow("socketcall", vec![other_than_socket]));
     // Allows reading the execution domain, and setting those that only change reported versions.
@@ -123,6 +122,14 @@ pub fn default_profile<S: AsRef<str>>(capabilities: &[S]) -> LinuxSeccomp {
         .unwrap_or_default();
     profile.set_default_errno_ret(Some(libc::EPERM as u32));
     profile
+}
+
+/// Lets 32-bit programs create sockets of all families. The C library of Debian has no other way than `socketcall`.
+pub fn allow_socketcall(profile: &mut LinuxSeccomp) {
+    let mut rules = profile.syscalls().clone().unwrap_or_default();
+    rules.retain(|rule| rule.names() != &["socketcall"]);
+    rules.push(allow("socketcall", Vec::new()));
+    profile.set_syscalls(Some(rules));
 }
 
 fn allow(calls: &str, args: Vec<LinuxSeccompArg>) -> LinuxSyscall {

@@ -106,6 +106,14 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
             lens!(on_drain),
         )
         .field(
+            "socketcall",
+            "Whether 32-bit programs may create sockets with `socketcall`, as the C library of Debian does. The seccomp \
+             filter cannot refuse `AF_ALG` and `AF_VSOCK` then, so a restricted namespace needs the grant `privileged`. A \
+             change applies from the next start of a container.",
+            BOOLEAN,
+            lens!(socketcall),
+        )
+        .field(
             "dependsOn",
             "Services and jobs of the same namespace. New replicas start once the rollouts of these services have ended, and \
              these jobs have succeeded. The jobs must have `trigger: change`.",

@@ -173,6 +173,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 prefer_local: replicas % 2 == 0,
                 serve_unready: replicas % 5 == 0,
                 fail_open: replicas % 7 == 0,
+                socketcall: replicas % 5 == 0,
                 container_files: if replicas % 4 == 0 {
                     model::ContainerFiles::Keep
                 } else {

@@ -75,6 +75,7 @@ impl ServiceSpec {
             backup: _,
             serve_unready: _,
             fail_open: _,
+            socketcall: _, // It is ignored without `Grant::Privileged`.
             routes,
             aliases: _,  // Only the own namespace sees them.
             networks: _, // A service joins only those in `Grants::networks`.

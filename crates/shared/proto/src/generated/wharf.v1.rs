@@ -86,6 +86,9 @@ pub struct ServiceSpec {
     /// Whether routes use replicas that have been ready, while none is. Since feature level 25.
     #[prost(bool, tag = "32")]
     pub fail_open: bool,
+    /// 32-bit programs may create sockets with `socketcall`. A restricted namespace needs the grant `privileged` for it.
+    #[prost(bool, tag = "33")]
+    pub socketcall: bool,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -8490,6 +8493,9 @@ pub struct Assignment {
     /// With `initializes`: the replica has an earlier volume or none, so it has initialized once it listens.
     #[prost(bool, tag = "27")]
     pub initializes_until_listening: bool,
+    /// See `ServiceSpec.socketcall`.
+    #[prost(bool, tag = "28")]
+    pub allows_socketcall: bool,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -128,6 +128,7 @@ impl State {
         let mut changes = self.stop_unreleased(&service, revision, apply.at);
         if next.spec.container_files != service.spec.container_files
             || next.spec.check_timing != service.spec.check_timing
+            || next.spec.socketcall != service.spec.socketcall
         {
             changes.nodes.extend(self.nodes_with_replicas(&key));
         }

@@ -150,3 +150,28 @@ fn withdrawn_folders_and_those_of_other_namespaces_confine_if_ci_could_write() {
     assert_eq!(grant_to(&mut state, Name::new("other").unwrap(), Some("/srv")).nodes, [NodeId(1)].into());
     assert_eq!(folders(&state), ["/srv", "/srv/a", "/srv/a/b"]);
 }
+
+#[test]
+fn a_restricted_namespace_ignores_socketcall() {
+    let mut state = State::default();
+    let mut web = spec(0, 1, &[]);
+    web.socketcall = true;
+    let apply = crate::support::apply_of("web", web);
+    let key = apply.service.clone();
+    state.say(Command::Apply(apply)).unwrap();
+    assert!(state.allows_socketcall(&key));
+    act_as_ci(&mut state, None);
+    assert!(!state.allows_socketcall(&key));
+    let mut put = PutNamespace {
+        name: namespace(),
+        labels: BTreeMap::new(),
+        annotations: BTreeMap::new(),
+        allow_from: None,
+        domains: None,
+        allowance: Allowance::default(),
+        at: Timestamp(0),
+    };
+    put.allowance.grants = Some(Grants { privileged: true, ..Grants::default() });
+    state.say(Command::PutNamespace(put)).unwrap();
+    assert!(state.allows_socketcall(&key));
+}

@@ -147,7 +147,11 @@ fn security_options<'a>(service: Field<'a>, container: &mut Draft<'a>) {
         match option.split_once([':', '=']).unwrap_or((option, "true")) {
             ("no-new-privileges", value) => container.set("noNewPrivileges", !matches!(value, "false" | "0"), field),
             ("apparmor", "unconfined") | ("label", "disable") | ("seccomp", "builtin") => {}
-            ("seccomp" | "systempaths", "unconfined") | ("writable-cgroups", _) | ("apparmor", "docker-default") => field.warn(
+            ("seccomp", "unconfined") => field.warn(
+                format!("`{option}` only lets 32-bit programs open sockets: wharf's other seccomp rules apply"),
+                "`privileged: true` lifts them",
+            ),
+            ("systempaths", "unconfined") | ("writable-cgroups", _) | ("apparmor", "docker-default") => field.warn(
                 format!("`{option}` is ignored: wharf's own seccomp profile and masked paths apply"),
                 "`privileged: true` lifts them",
             ),
@@ -155,6 +159,15 @@ fn security_options<'a>(service: Field<'a>, container: &mut Draft<'a>) {
                 format!("wharf cannot apply `{option}`, and the container could do more without it"),
                 "to run it with wharf's own seccomp profile, add `x-wharf: { ignore: [security_opt] }` to the service",
             ),
+        }
+    }
+}
+
+/// Translates `seccomp:unconfined` to a setting of the whole replica, so that it needs no new revision.
+pub(super) fn socketcall<'a>(service: Field<'a>, spec: &mut Draft<'a>) {
+    for (field, option) in service.words("security_opt") {
+        if option.split_once([':', '=']) == Some(("seccomp", "unconfined")) {
+            spec.set("socketcall", true, field);
         }
     }
 }

@@ -96,6 +96,7 @@ impl<'a> Assembler<'a> {
         self.images.set_policy(workload, &mut spec);
         ports::translate(context, workload, &mut self.published, &mut spec);
         networks::settings(context, workload, &mut spec);
+        workload.members().for_each(|member| container::socketcall(member, &mut spec));
         lifecycle::translate(workload, context.is_stack, &mut spec);
         lifecycle::dependencies(&context.workloads.dependencies(workload), &mut spec);
         if workload.mode != Mode::Job {

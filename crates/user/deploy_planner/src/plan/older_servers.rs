@@ -116,6 +116,20 @@ pub(super) fn omit_container_settings(declared: &mut Declared, buildable: &BTree
     warnings
 }
 
+/// Returns a warning for each service that had the setting.
+pub(super) fn omit_socketcall(declared: &mut Declared) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (_, service) in declared.translated_mut() {
+        if take(&mut service.spec.socketcall) {
+            let key = &service.key;
+            warnings.push(format!(
+                "{key}: the servers are of an earlier version, and ignore `seccomp:unconfined`"
+            ));
+        }
+    }
+    warnings
+}
+
 fn used_sets(declared: &Declared) -> BTreeSet<ObjectKey> {
     let services = declared.manifests.services();
     services

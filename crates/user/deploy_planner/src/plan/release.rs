@@ -148,6 +148,9 @@ impl Release {
         if facts.lacks(FeatureLevel::DOMAIN_NAMES) {
             declared.translated_mut().for_each(|(_, service)| service.spec.template.domain_name = None);
         }
+        if facts.lacks(FeatureLevel::GOVERNING_RELEASES) {
+            warnings.extend(older_servers::omit_socketcall(declared));
+        }
         warnings.extend(earlier_routes::adapt(declared, before, facts)?);
         Ok(())
     }

@@ -542,6 +542,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         attempt: None,
         skips_scripts: false,
         keeps_files: false,
+        allows_socketcall: false,
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,

@@ -191,6 +191,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
             }),
             skips_scripts: pick % 5 == 0,
             keeps_files: pick % 7 == 0,
+            allows_socketcall: pick % 11 == 0,
             instruction: if pick % 2 == 0 {
                 Default::default()
             } else {

@@ -81,6 +81,7 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 },
                 serve_unready: replicas % 5 == 0,
                 fail_open: replicas % 7 == 0,
+                socketcall: replicas % 5 == 0,
                 container_files: if replicas % 4 == 0 {
                     model::ContainerFiles::Keep
                 } else {

@@ -51,9 +51,11 @@ impl Host {
         let container = assignment.template.containers().find(|container| container.name == *name);
         if !container.is_some_and(|container| container.host.privileged) {
             let held: Vec<&str> = container.iter().flat_map(|it| it.capabilities.effective()).collect();
-            spec.linux_mut()
-                .get_or_insert_default()
-                .set_seccomp(Some(runtime::seccomp::default_profile(&held)));
+            let mut profile = runtime::seccomp::default_profile(&held);
+            if assignment.allows_socketcall {
+                runtime::seccomp::allow_socketcall(&mut profile);
+            }
+            spec.linux_mut().get_or_insert_default().set_seccomp(Some(profile));
         }
         if let Some(container) = container {
             renew_member_start(&mut spec, container);

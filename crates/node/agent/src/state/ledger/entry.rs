@@ -235,6 +235,7 @@ pub(super) mod tests {
             }),
             skips_scripts: false,
             keeps_files: false,
+            allows_socketcall: false,
             instruction: Default::default(),
             check_timing: Default::default(),
             initializes: false,

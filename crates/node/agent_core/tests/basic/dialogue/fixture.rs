@@ -93,6 +93,7 @@ impl Templates {
             restriction: None,
             skips_scripts: false,
             keeps_files: self.keep_files.iter().any(|name| name == template),
+            allows_socketcall: false,
             instruction: Default::default(),
             check_timing: self
                 .timings

@@ -549,6 +549,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         attempt: None,
         skips_scripts: false,
         keeps_files: false,
+        allows_socketcall: false,
         instruction: Default::default(),
         check_timing: Default::default(),
         initializes: false,

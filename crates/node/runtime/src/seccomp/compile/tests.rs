@@ -132,6 +132,21 @@ fn answers_calls_by_name_on_every_architecture() {
 }
 
 #[test]
+fn allowing_socketcall_changes_no_other_rule() {
+    let mut profile = default_profile(&["CHOWN"]);
+    let others = |profile: &oci_spec::runtime::LinuxSeccomp| {
+        let rules = profile.syscalls().clone().into_iter().flatten();
+        rules.partition::<Vec<_>, _>(|rule| !rule.names().contains(&"socketcall".to_owned()))
+    };
+    let (before, _) = others(&profile);
+    crate::seccomp::allow_socketcall(&mut profile);
+    let (after, of_socketcall) = others(&profile);
+    assert_eq!(before, after);
+    assert!(matches!(&of_socketcall[..], [only] if only.args().iter().flatten().count() == 0));
+    assemble(&profile).expect("a program");
+}
+
+#[test]
 fn profiles_that_only_deny_allow_newer_calls() {
     let rule = LinuxSyscallBuilder::default()
         .names(vec!["ptrace".to_owned()])

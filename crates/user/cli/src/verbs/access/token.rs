@@ -90,8 +90,8 @@ pub(super) async fn restriction_note(client: &mut Client, binding: &RoleBinding)
         Scope::Namespaces(_) => "once a token or login of the role ci exists",
     };
     Ok(format!(
-        "note: {when}, all replicas in these namespaces lose access to link-local addresses, also running ones: \
-         {names}\nhelp: if a service needs the credentials of its cloud host, set `grants: {{ linkLocal: true }}` in \
+        "note: {when}, all replicas in these namespaces lose access to link-local addresses, also running ones, \
+         and `seccomp:unconfined` at their next start: {names}\nhelp: if a service needs the credentials of its cloud host, set `grants: {{ linkLocal: true }}` in \
          its namespace\n"
     ))
 }

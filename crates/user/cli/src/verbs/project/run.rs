@@ -210,6 +210,7 @@ fn job_of(declared: &Declared, key: &ServiceKey, args: &grammar::Run) -> Result<
         image_policy: spec.image_policy,
         allow_from: spec.allow_from.clone(),
         networks: spec.networks.clone(),
+        socketcall: spec.socketcall,
         ..ServiceSpec::new(template.into_inner())
     };
     let name = match &args.name {

@@ -85,7 +85,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Services: rights", paths: &["services.*"], rows: &[
         ("cap_add cap_drop", Supported),
         ("privileged", Supported),
-        ("security_opt", Translated("`no-new-privileges` is `noNewPrivileges`. `seccomp:unconfined` is a warning; own profiles and SELinux labels are errors")),
+        ("security_opt", Translated("`no-new-privileges` is `noNewPrivileges`. `seccomp:unconfined` is `socketcall`, and lifts no other rule; own profiles and SELinux labels are errors")),
         ("pid", Translated("`host`: `hostPid`. Other values are warnings")),
         ("ipc", Translated("each replica has its own namespace. `host` and `service:NAME` are warnings")),
         ("devices gpus", Translated("`devices`, by path or CDI name. GPUs are `nvidia.com/gpu=…`")),
