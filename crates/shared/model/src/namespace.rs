@@ -43,7 +43,9 @@ impl Allowance {
             (self.defaults != DefaultResources::default()).then_some(FeatureLevel::DEFAULT_RESOURCES);
         let networks = self.grants.iter().any(|it| !it.networks.is_empty()).then_some(FeatureLevel::NETWORKS);
         let failover = self.defaults.failover.map(|_| FeatureLevel::PROJECT_FAILOVER);
-        defaults.max(networks).max(failover).unwrap_or(FeatureLevel::RESTRICTED_NAMESPACES)
+        let variables = self.previews.iter().any(|it| it.variables.is_some());
+        let variables = variables.then_some(FeatureLevel::GOVERNING_RELEASES);
+        defaults.max(networks).max(failover).max(variables).unwrap_or(FeatureLevel::RESTRICTED_NAMESPACES)
     }
 }
 
@@ -85,12 +87,14 @@ impl DefaultResources {
 }
 
 /// Settings for previews: the undeclared namespaces `NAME-*`, each of which has the settings of the namespace `NAME`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Previews {
     /// The most previews that exist at the same time.
     pub max: u32,
     /// The time after its last deploy at which a preview is deleted with all its data. `None` means never.
     pub delete_after: Option<Millis>,
+    /// The secret of the namespace `NAME` with the variables of previews that have none of their own.
+    pub variables: Option<Name>,
 }
 
 /// An undeclared namespace that has the settings of another one, because it was created while that had [`Previews`].

@@ -76,5 +76,6 @@ table::conversions! {
     Previews as v1::Previews {
         max: same,
         delete_after as delete_after_ms: optional_newtype(Millis),
+        variables: optional(parsed),
     }
 }

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use model::{AllowRule, Name, Namespace, Preview, Source, Timestamp};
+use model::{AllowRule, Name, Namespace, Preview, Source, Timestamp, ValueSetKey, ValueSetKind};
 
 use crate::State;
 
@@ -34,7 +34,7 @@ impl State {
 
     /// Returns when a preview is deleted, by the cluster's clock. `None` if it never is, or is being deleted already.
     pub fn expiry_of(&self, preview: &Preview) -> Option<Timestamp> {
-        let after = self.namespace(&preview.parent)?.allowance.previews?.delete_after?;
+        let after = self.namespace(&preview.parent)?.allowance.previews.as_ref()?.delete_after?;
         (!self.is_clearing(&preview.name)).then(|| preview.renewed_at + after)
     }
 
@@ -55,6 +55,16 @@ impl State {
         let mut parents = text.rmatch_indices('-').filter_map(|(end, _)| self.namespaces.get(&text[..end]));
         let parent = parents.find(|parent| parent.allowance.previews.is_some())?;
         (self.namespace(name).is_none() && self.is_empty(name)).then_some(parent)
+    }
+
+    /// Returns the secret from which a present or future preview takes its variables, unless it has its own.
+    pub fn inherited_variables(&self, namespace: &Name) -> Option<ValueSetKey> {
+        let parent = match self.preview(namespace) {
+            Some(preview) => self.namespace(&preview.parent)?,
+            None => self.future_parent(namespace)?,
+        };
+        let name = parent.allowance.previews.as_ref()?.variables.clone()?;
+        Some(ValueSetKey { kind: ValueSetKind::Secret, namespace: parent.name.clone(), name })
     }
 
     pub(crate) fn put_preview(&mut self, preview: Preview) {

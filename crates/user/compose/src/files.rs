@@ -22,7 +22,7 @@ pub trait Files {
 
     /// Returns the secret of the cluster that `x-wharf.variables` names, or the reason why it cannot be read.
     fn stored_variables(&self, project: &str, secret: &model::Name) -> Result<StoredVariables, String> {
-        Ok(StoredVariables { secret: format!("{project}/{secret}"), values: None })
+        Ok(StoredVariables { secret: format!("{project}/{secret}"), inherited: None, values: None })
     }
 }
 
@@ -31,6 +31,8 @@ pub trait Files {
 pub struct StoredVariables {
     /// The name of the secret, with its namespace.
     pub secret: String,
+    /// The secret that takes its place in a preview.
+    pub inherited: Option<String>,
     /// `None` if the secret does not exist.
     pub values: Option<BTreeMap<String, String>>,
 }

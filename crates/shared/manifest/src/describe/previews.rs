@@ -2,7 +2,7 @@
 
 use model::{Millis, Previews};
 
-use crate::leaf::{Int, amount::Span};
+use crate::leaf::{Int, amount::Span, word::NAME};
 use crate::shape::record::{Fields, Record, lens};
 
 const YEAR: Millis = Millis::from_secs(365 * 24 * 60 * 60);
@@ -20,8 +20,14 @@ pub(super) fn previews() -> Record<Previews> {
             "The time after its last deploy at which a preview is deleted with all its data, such as `3d`. Without it, previews stay until they are deleted.",
             Span { min: Millis::from_secs(1), max: YEAR },
             lens!(delete_after),
+        )
+        .optional(
+            "variables",
+            "A secret of this namespace, created with `--variables`. Previews of projects with `x-wharf.variables` get its values, unless they have a secret of their own. Everybody who may deploy a preview can read it.",
+            NAME,
+            lens!(variables),
         );
     let about =
         "Settings for previews: new namespaces `NAME-*` without a manifest, where NAME is this namespace.";
-    Record::new("Previews", about, Previews { max: 0, delete_after: None }, fields)
+    Record::new("Previews", about, Previews { max: 0, delete_after: None, variables: None }, fields)
 }

@@ -3628,13 +3628,16 @@ pub struct NamespaceLimits {
     pub config_storage_bytes: ::core::option::Option<u64>,
 }
 /// Settings for the undeclared namespaces `NAME-*`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Previews {
     #[prost(uint32, tag = "1")]
     pub max: u32,
     /// Counts from the last deploy. Absent: never.
     #[prost(uint64, optional, tag = "2")]
     pub delete_after_ms: ::core::option::Option<u64>,
+    /// The secret of the namespace NAME with the variables of previews that have none of their own.
+    #[prost(string, optional, tag = "3")]
+    pub variables: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// An undeclared namespace with the settings of another one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9896,7 +9899,7 @@ pub struct ReadSecretRequest {
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     /// Needs only the permission to write secrets, and is refused unless the secret was created with the annotation
-    /// `wharf/variables`.
+    /// `wharf/variables`. A preview without the secret gets the one that `Previews.variables` of its parent names.
     #[prost(bool, tag = "3")]
     pub as_variables: bool,
 }
@@ -9908,6 +9911,9 @@ pub struct ReadSecretResponse {
         ::prost::alloc::string::String,
         ::prost::bytes::Bytes,
     >,
+    /// `NAMESPACE/NAME` of the secret, if it is that of the parent of a preview.
+    #[prost(string, optional, tag = "2")]
+    pub inherited: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeNodeRequest {

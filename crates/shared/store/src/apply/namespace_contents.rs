@@ -78,7 +78,7 @@ impl State {
             return Ok(Some(preview.parent.clone()));
         }
         let Some(parent) = self.future_parent(name) else { return Ok(None) };
-        let max = parent.allowance.previews.map_or(0, |previews| previews.max);
+        let max = parent.allowance.previews.as_ref().map_or(0, |previews| previews.max);
         match self.previews_of(&parent.name).count() < max as usize {
             true => Ok(Some(parent.name.clone())),
             false => {

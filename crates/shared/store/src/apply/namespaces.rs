@@ -22,7 +22,7 @@ impl State {
             self.check_no_previews(&name)?;
         }
         // A new `deleteAfter` counts from now, so that it does not delete previews at once.
-        let lifetime = |allowance: &model::Allowance| allowance.previews.and_then(|it| it.delete_after);
+        let lifetime = |allowance: &model::Allowance| allowance.previews.as_ref()?.delete_after;
         let renews = known.and_then(|known| lifetime(&known.allowance)) != lifetime(&allowance);
         let created_at = known.map_or(at, |known| known.created_at);
         let version = self.version;

@@ -22,7 +22,7 @@ fn web(namespace: &str) -> ServiceKey {
 }
 
 fn previews(max: u32, delete_after: u64) -> Option<Previews> {
-    Some(Previews { max, delete_after: Some(Millis(delete_after)) })
+    Some(Previews { max, delete_after: Some(Millis(delete_after)), variables: None })
 }
 
 fn declare(state: &mut State, namespace: &str, previews: Option<Previews>, at: u64) -> Answer {
@@ -64,6 +64,23 @@ fn clear(state: &mut State, namespace: &str, is_expired: bool, at: u64) -> Answe
 
 fn expiry(state: &State, namespace: &str) -> Option<u64> {
     Some(state.expiry_of(state.preview(&name(namespace))?)?.0)
+}
+
+#[test]
+fn only_present_and_future_previews_inherit_the_variables_of_their_parent() {
+    let mut state = State::default();
+    put_secret(&mut state, "pr-older").unwrap();
+    let with_variables = previews(5, 100).map(|it| Previews { variables: Some(name("db")), ..it });
+    declare(&mut state, "pr", with_variables, 0).unwrap();
+    declare(&mut state, "pr-kept", None, 0).unwrap();
+    declare(&mut state, "pr-inner", previews(5, 100), 0).unwrap();
+    deploy(&mut state, "pr-1", 0).unwrap();
+    for namespace in ["pr-1", "pr-2"] {
+        assert_eq!(state.inherited_variables(&name(namespace)), Some(secret("pr")));
+    }
+    for namespace in ["pr", "pr-older", "pr-kept", "pr-inner-1", "print"] {
+        assert_eq!(state.inherited_variables(&name(namespace)), None, "{namespace}");
+    }
 }
 
 #[test]

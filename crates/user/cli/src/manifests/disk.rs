@@ -48,7 +48,7 @@ impl Files for Disk {
         // `wharf dev` reads its files before it has a cluster.
         let absent = || {
             let namespace = compose::namespace_name(project).ok_or("the project has no namespace")?;
-            Ok(StoredVariables { secret: format!("{namespace}/{secret}"), values: None })
+            Ok(StoredVariables { secret: format!("{namespace}/{secret}"), inherited: None, values: None })
         };
         let mut stored =
             self.stored.get(&(project.to_owned(), secret.clone())).cloned().unwrap_or_else(absent)?;

@@ -16,17 +16,16 @@ pub(super) async fn read(global: &Global, project: &str, name: &Name) -> Result<
     if let Some(earlier) = known.get(&secret) {
         return earlier.clone();
     }
-    let read = match async { ask(&mut connect(global).await?, &secret).await }.await {
-        Ok(values) => Ok(StoredVariables { secret: secret.clone(), values }),
-        Err(failure) => Err(failure.error().to_string()),
-    };
+    let read = async { ask(&mut connect(global).await?, secret.clone()).await }.await;
+    let read = read.map_err(|failure| failure.error().to_string());
     known.entry(secret).or_insert(read).clone()
 }
 
 /// Fails if the variables have changed since they were read. A slow build would otherwise bring back a rotated key.
 pub async fn check_unchanged(client: &mut Client, read: &[StoredVariables]) -> Result<(), Failure> {
-    for StoredVariables { secret, values } in read {
-        if ask(client, secret).await? != *values {
+    for StoredVariables { secret, inherited, values } in read {
+        if ask(client, secret.clone()).await?.values != *values {
+            let secret = inherited.as_ref().unwrap_or(secret);
             let message = format!("not deployed: the secret {secret} has changed since this command began");
             return Err(Failure::new(message).help("repeat the command"));
         }
@@ -34,14 +33,16 @@ pub async fn check_unchanged(client: &mut Client, read: &[StoredVariables]) -> R
     Ok(())
 }
 
-async fn ask(client: &mut Client, secret: &str) -> Result<Option<BTreeMap<String, String>>, Failure> {
+async fn ask(client: &mut Client, secret: String) -> Result<StoredVariables, Failure> {
     require_level(client, FeatureLevel::VARIABLES, "`x-wharf.variables`").await?;
     let (namespace, name) = secret.split_once('/').unwrap_or_default();
     let request =
         v1::ReadSecretRequest { namespace: namespace.to_owned(), name: name.to_owned(), as_variables: true };
-    let values = match client.read_secret(request).await {
-        Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
-        answer => answer?.into_inner().values,
+    let v1::ReadSecretResponse { values, inherited } = match client.read_secret(request).await {
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            return Ok(StoredVariables { secret, inherited: None, values: None });
+        }
+        answer => answer?.into_inner(),
     };
     let text = |(name, value): (String, bytes::Bytes)| match String::from_utf8(value.into()) {
         Ok(text) => Ok((name, text)),
@@ -49,5 +50,5 @@ async fn ask(client: &mut Client, secret: &str) -> Result<Option<BTreeMap<String
     };
     let values: BTreeMap<String, String> = values.into_iter().map(text).collect::<Result<_, _>>()?;
     values.values().for_each(|value| masks::add(value));
-    Ok(Some(values))
+    Ok(StoredVariables { secret, inherited, values: Some(values) })
 }

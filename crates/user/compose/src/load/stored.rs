@@ -52,9 +52,9 @@ pub(super) fn add(
         context.expected(&setting, "`variables`", "the name of a secret, such as `env`");
         return context.check();
     };
-    let (secret, values) = match context.request.files.stored_variables(project, &name) {
-        Ok(StoredVariables { secret, values: Some(values) }) => (secret, values),
-        Ok(StoredVariables { secret, values: None }) => {
+    let (secret, inherited, values) = match context.request.files.stored_variables(project, &name) {
+        Ok(StoredVariables { secret, inherited, values: Some(values) }) => (secret, inherited, values),
+        Ok(StoredVariables { secret, inherited: _, values: None }) => {
             context.stored.missing = Some((setting, secret));
             return Ok(());
         }
@@ -63,6 +63,9 @@ pub(super) fn add(
             return context.check();
         }
     };
+    // All previews can read an inherited secret, so no advice may copy a file into it.
+    let (own, option) = (secret.clone(), if inherited.is_some() { " --variables" } else { "" });
+    let secret = inherited.unwrap_or(secret);
     let shell = Variables::of_shell(context.request);
     let of_files = inputs
         .variables
@@ -76,7 +79,7 @@ pub(super) fn add(
         let file = context.name(inputs.env_files.last().unwrap_or(&dot_env));
         let message = format!("`{file}` differs from the secret {secret} in {}", first_few(&differing, 5));
         let help = format!(
-            "if the secret is right, delete the file; otherwise run `wharf secret set {secret} --env-file {file}`"
+            "if the secret is right, delete the file; otherwise run `wharf secret set {own}{option} --env-file {file}`"
         );
         context.error(&setting.at, message, help);
     }
@@ -99,7 +102,9 @@ pub(super) fn add(
 /// Without the secret, as in a new preview, the project works only if this machine has all its variables.
 pub(super) fn check_missing(context: &mut Context<'_>) {
     let Some((setting, secret)) = context.stored.missing.take() else { return };
-    let help = format!("`wharf secret set {secret} --variables --env-file .env` creates it");
+    let help = format!(
+        "`wharf secret set {secret} --variables --env-file .env` creates it; previews can instead take the secret that `previews.variables` of their parent names"
+    );
     if !context.unset.is_empty() {
         let message = format!(
             "there is no secret {secret}, so these are not set: {}",

@@ -70,7 +70,11 @@ impl Files for Memory {
     }
 
     fn stored_variables(&self, project: &str, secret: &model::Name) -> Result<StoredVariables, String> {
-        Ok(StoredVariables { secret: format!("{project}/{secret}"), values: self.stored.clone() })
+        Ok(StoredVariables {
+            inherited: None,
+            secret: format!("{project}/{secret}"),
+            values: self.stored.clone(),
+        })
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {

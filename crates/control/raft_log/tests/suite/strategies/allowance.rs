@@ -10,15 +10,19 @@ use proptest::{
 };
 
 pub(super) fn allowance() -> impl Strategy<Value = Allowance> {
-    let previews = (any::<u32>(), option::of(any::<u64>().prop_map(Millis)))
-        .prop_map(|(max, delete_after)| Previews { max, delete_after });
+    let previews =
+        (any::<u32>(), option::of(any::<u64>().prop_map(Millis))).prop_map(|(max, delete_after)| Previews {
+            max,
+            delete_after,
+            variables: "env".parse().ok().filter(|_| max % 2 == 0),
+        });
     let some =
         (option::of(grants()), limits(), option::of(previews)).prop_map(|(grants, limits, previews)| {
             let defaults = DefaultResources {
                 cpu: limits.cpu,
                 memory: limits.image_storage,
                 volume_size: limits.memory,
-                failover: previews.map(|_| model::Failover::default()),
+                failover: previews.as_ref().map(|_| model::Failover::default()),
             };
             Allowance { grants, limits, previews, defaults }
         });

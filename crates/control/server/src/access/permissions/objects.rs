@@ -98,5 +98,5 @@ results! { |answer|
     };
     ClearNamespaceResponse;
     // Without the values.
-    ReadSecretResponse;
+    ReadSecretResponse => answer.inherited.iter().map(|secret| json!({ "inherited": secret })).collect();
 }

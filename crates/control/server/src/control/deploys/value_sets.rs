@@ -89,12 +89,16 @@ impl Control {
             name: Name::new(&asked.name).map_err(invalid)?,
         };
         let view = self.leaders_view().await?;
-        if asked.as_variables && view.state.value_sets().get(&set).is_some_and(|set| !set.has_variables()) {
+        let sets = view.state.value_sets();
+        let may_inherit = asked.as_variables && sets.get(&set).is_none();
+        let inherited = view.state.inherited_variables(&set.namespace).filter(|_| may_inherit);
+        let set = inherited.clone().unwrap_or(set);
+        if asked.as_variables && sets.get(&set).is_some_and(|set| !set.has_variables()) {
             return Err(Status::permission_denied(manager::ValueError::NotForVariables(set).to_string()));
         }
-        let content = view.state.value_sets().current(&set);
-        let content = content.ok_or_else(|| not_found(format!("there is no {set}")))?;
-        Ok(v1::ReadSecretResponse { values: values_to_wire(&content.values) })
+        let inherited = inherited.map(|set| format!("{}/{}", set.namespace, set.name));
+        let content = sets.current(&set).ok_or_else(|| not_found(format!("there is no {set}")))?;
+        Ok(v1::ReadSecretResponse { values: values_to_wire(&content.values), inherited })
     }
 }
 

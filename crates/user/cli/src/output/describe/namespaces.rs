@@ -36,7 +36,7 @@ fn status(page: &mut Page, found: &NamespaceView, clock: &Clock) {
     if let Some(declared) = &found.declared {
         page.fact("created", format_args!("{} ago", clock.age(declared.created_at)));
         page.fact("changed", format_args!("{} ago", clock.age(declared.changed_at)));
-        if let Some(previews) = declared.allowance.previews {
+        if let Some(previews) = &declared.allowance.previews {
             page.fact("previews", format_args!("{} of {}", found.previews, previews.max));
         }
     }
