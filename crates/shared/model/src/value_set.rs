@@ -187,6 +187,16 @@ pub enum TextPart {
     UrlEncoded(ValueRef),
 }
 
+/// Returns the passwords inside a URL or a connection string: those of `://user:password@` and of `password=`.
+pub fn inner_passwords(text: &str) -> impl Iterator<Item = &str> {
+    const FIELD: &str = "password=";
+    let of_urls =
+        text.split("://").skip(1).filter_map(|rest| Some(rest.rsplit_once('@')?.0.split_once(':')?.1));
+    let fields =
+        Vec::from_iter(text.to_ascii_lowercase().match_indices(FIELD).map(|(at, _)| at + FIELD.len()));
+    of_urls.chain(fields.into_iter().filter_map(|start| text[start..].split(['&', ';', ' ', '\n']).next()))
+}
+
 /// Escapes a value for any part of a URL. Only the unreserved characters of RFC 3986, section 2.3, remain.
 pub fn url_encoded(value: &[u8]) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -4,7 +4,6 @@ use std::{fs::File, io, os::fd::OwnedFd, pin::pin};
 
 use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
-use model::FailedCheck;
 use proto::v1::{ExecSettings, exec_settings::Lifetime, file_operation::Operation};
 use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, FileOperation, StartError};
 use tokio::{
@@ -74,7 +73,7 @@ pub(crate) async fn check(
     let command = Command { argv: command.to_vec(), has_values: true, ..Command::default() };
     let mut keep = |part: &[u8]| {
         output.extend(part);
-        output.drain(..output.len().saturating_sub(FailedCheck::MAX_OUTPUT_BYTES));
+        output.drain(..output.len().saturating_sub(PIPE_BYTES));
     };
     let (mut running, mut buffer) = (pin!(run(host, id, command, stdio)), vec![0; PIPE_BYTES]);
     let result = loop {

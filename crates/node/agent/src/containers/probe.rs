@@ -16,6 +16,7 @@ use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
     containers::{
+        check_output,
         exec::{self, Unsuccessful},
         ports,
     },
@@ -83,6 +84,7 @@ async fn run_once(
     let has_own_sockets = || host.sandbox(id.replica).is_some_and(|sandbox| !sandbox.template.host_network);
     let output = String::from_utf8_lossy(&output).trim().to_owned();
     let is_missing = matches!(target, ProbeTarget::Exec { command } if lacks_command(command, code, &output));
+    let output = without_secrets(host, id, output).await.unwrap_or_default();
     let mut failure = ProbeFailure { is_late, is_missing, output, ..error.into() };
     if is_late && has_own_sockets() {
         failure.computes = used_before.zip(processor_time(host, id).await).is_some_and(|(before, after)| {
@@ -92,6 +94,13 @@ async fn run_once(
         failure.waiting = ports::observe(host, id, network::waiting_callers).await.unwrap_or_default();
     }
     Err(failure)
+}
+
+/// Returns the output of a check for its report. `None` if it is empty, or the secrets of the replica are unknown.
+async fn without_secrets(host: &Host, id: &ContainerId, output: String) -> Option<String> {
+    let sandbox = host.sandbox(id.replica).filter(|_| !output.is_empty())?;
+    let secrets = host.blocking(move |host| host.secrets_of(&sandbox.template)).await.ok()?.ok()?;
+    Some(check_output::reported(&output, &secrets))
 }
 
 /// The processor time of a container since its start.

@@ -118,7 +118,7 @@ impl From<Failure> for ActionError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ValueError {
+pub(crate) enum ValueError {
     #[error("the values of configs and secrets cannot be read")]
     Store(#[from] ValueStoreError),
     /// The leader checks this when a service is applied.

@@ -12,8 +12,8 @@ use std::{
 
 use image::{Prepared, User};
 use model::{
-    Assignment, ContainerSpec, EnvValue, FileAccess, Mount, MountedValues, ReplicaId, TextPart, TextTemplate,
-    ValueRef, ValueSetKind, Values,
+    Assignment, ContainerSpec, EnvValue, FileAccess, Mount, MountedValues, ReplicaId, ReplicaTemplate,
+    TextPart, TextTemplate, ValueRef, ValueSetKind, Values,
     value_set::{UNNAMED, folders_of, is_key, url_encoded},
 };
 
@@ -110,6 +110,18 @@ impl Host {
             values.mounts.insert(target.clone(), path);
         }
         Ok(values)
+    }
+
+    /// Returns all values of secrets that the containers of a replica get.
+    pub(crate) fn secrets_of(&self, template: &ReplicaTemplate) -> Result<Vec<Vec<u8>>, ValueError> {
+        let mut secrets = Vec::new();
+        for used in template.value_refs().filter(|used| used.kind == ValueSetKind::Secret) {
+            match self.values_of(used)? {
+                SetValues::One(value) => secrets.push(value),
+                SetValues::All(all) => secrets.extend(all.into_values().map(|value| value.0.to_vec())),
+            }
+        }
+        Ok(secrets)
     }
 
     /// Returns the owners that a container names for its mounts.
