@@ -3,7 +3,7 @@
 use model::{FeatureLevel, Name, NamespaceDeclaration, ObjectKey, Timestamp, UnreachableReason};
 use store::{Command, PutNamespace, State};
 
-use crate::{Applied, AppliedNamespace, Codec, Manager, RequestError, requests::ObjectChange};
+use crate::{Applied, AppliedNamespace, Codec, Manager, RequestError, limits, requests::ObjectChange};
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn namespace_change(&self, at: Timestamp, declared: NamespaceDeclaration) -> ObjectChange {
@@ -57,6 +57,7 @@ pub(crate) fn applied_namespace(name: Name, before: &State, after: &State) -> Ap
         previous: before.namespace(&name).cloned(),
         current: after.namespace(&name).cloned(),
         services: after.services_under_rules_of(&name).map(|service| service.key.clone()).collect(),
+        warnings: limits::effects::warnings((before, after), &name),
         name,
     })
 }

@@ -214,6 +214,8 @@ pub struct AppliedNamespace {
     pub current: Option<Arc<Namespace>>,
     /// The services to which the rules of the namespace apply.
     pub services: Vec<ServiceKey>,
+    /// Sentences about the services that its new defaults and limits will change or refuse.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug)]

@@ -8,8 +8,10 @@
 //! The check compares the state after all earlier proposals with the state after the request, so concurrent requests
 //! cannot pass a limit together. It refuses only growth: a namespace that is above a limit can still deploy.
 //!
-//! Start reading at [`namespace_use`]; `workload` counts one service or job, and `error` words the refusals.
+//! Start reading at [`namespace_use`]; `workload` counts one service or job, `error` words the refusals, and
+//! `effects` announces them.
 
+pub(crate) mod effects;
 mod error;
 mod stopping;
 mod storage;

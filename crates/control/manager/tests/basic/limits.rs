@@ -67,27 +67,35 @@ impl Test {
 
     /// Sends a request, and returns whether it was accepted. A refusal must be one of a limit.
     fn ask(&mut self, request: Request) -> bool {
-        self.requests += 1;
-        let cluster = &mut self.script.cluster;
-        let event = cluster.request(1, RequestId(self.requests), request);
-        cluster.deliver(1, vec![event]);
-        let output = self.run("tick; obey; tick; obey");
+        let output = self.send(request);
         assert_eq!(output.contains("refused"), output.contains("has the limit"), "{output}");
         !output.contains("refused")
     }
 
+    fn send(&mut self, request: Request) -> String {
+        self.requests += 1;
+        let cluster = &mut self.script.cluster;
+        let event = cluster.request(1, RequestId(self.requests), request);
+        cluster.deliver(1, vec![event]);
+        self.run("tick; obey; tick; obey")
+    }
+
     fn limit(&mut self, limits: NamespaceLimits) {
+        let output = self.declare(Allowance { limits, ..Allowance::default() });
+        assert!(!output.contains("refused"), "{output}");
+    }
+
+    /// Declares the namespace, and returns the output.
+    fn declare(&mut self, allowance: Allowance) -> String {
         let declared = NamespaceDeclaration {
             name: key("x").namespace,
             labels: [].into(),
             annotations: [].into(),
             allow_from: None,
             domains: None,
-            allowance: Allowance { limits, ..Allowance::default() },
+            allowance,
         };
-        assert!(
-            self.ask(Request::Apply { declarations: vec![Declaration::Namespace(declared)], dry_run: false })
-        );
+        self.send(Request::Apply { declarations: vec![Declaration::Namespace(declared)], dry_run: false })
     }
 
     /// Applies a service with fields as in scripts, and a further change.
@@ -202,6 +210,41 @@ fn containers_without_a_limit_cannot_be_added_but_can_get_one() {
     assert!(test.apply("web", |spec| spec.template.main.resources.cpu = Some(MilliCpu(500))));
     test.passes("scale # web 2");
     assert_eq!(test.usage(Cpu), Use { amount: 1_000, unlimited: [].into() });
+}
+
+#[test]
+fn new_defaults_and_limits_name_the_services_that_they_will_restart_or_refuse() {
+    let mut test = Test::new(none());
+    let unlimited = |spec: &mut ServiceSpec| spec.template.main.resources.memory = None;
+    assert!(test.apply("db", unlimited));
+    assert!(test.apply("web", |spec| spec.template.main.resources.memory = Some(Bytes(100 * MI))));
+    let warnings = |test: &mut Test, limits, default: Option<u64>| {
+        let defaults =
+            model::DefaultResources { memory: default.map(|it| Bytes(it * MI)), ..Default::default() };
+        let output = test.declare(Allowance { limits, defaults, ..Allowance::default() });
+        Vec::from_iter(output.lines().filter_map(|line| Some(line.split_once("warning: ")?.1.to_owned())))
+    };
+    let restarts = "the `defaults` of namespace default restart these at their next deploy, unless their files have \
+                    such settings of their own: db";
+    let limit = "the limit `memory: 512Mi` of namespace default refuses";
+    assert_eq!(
+        warnings(&mut test, memory(512), None),
+        [format!("{limit} more instances of these, because they have no limit of their own: service db")]
+    );
+    assert_eq!(
+        warnings(&mut test, memory(512), Some(500)),
+        [
+            restarts,
+            &format!(
+                "{limit} each deploy that raises the use, also by a new default, because these need 600Mi: db, web"
+            )
+        ]
+    );
+    assert!(!test.apply("db", unlimited));
+    assert_eq!(warnings(&mut test, memory(512), Some(200)), [restarts]);
+    assert!(test.apply("db", unlimited));
+    assert_eq!(warnings(&mut test, memory(1024), Some(200)), [""; 0]);
+    assert_eq!(warnings(&mut test, none(), None), [restarts]);
 }
 
 #[test]

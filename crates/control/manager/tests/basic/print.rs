@@ -350,7 +350,8 @@ fn applied_namespace(applied: &AppliedNamespace) -> String {
         (before, after) if before == after => "unchanged",
         _ => "changed",
     };
-    format!("namespace {} {change} for [{}]", applied.name, services.join(" "))
+    let warnings: String = applied.warnings.iter().map(|text| format!("\n  warning: {text}")).collect();
+    format!("namespace {} {change} for [{}]{warnings}", applied.name, services.join(" "))
 }
 
 fn applied_set(applied: &AppliedValueSet) -> String {

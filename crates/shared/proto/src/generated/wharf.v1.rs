@@ -9389,6 +9389,9 @@ pub struct NamespaceResult {
     /// The services to which the rules of the namespace apply, because they have none.
     #[prost(message, repeated, tag = "4")]
     pub services: ::prost::alloc::vec::Vec<ServiceKey>,
+    /// Sentences about the services that its new defaults and limits will change or refuse.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ValueSetResult {

@@ -125,9 +125,10 @@ impl Plan {
             || self.services.iter().any(ServiceChange::has_changes)
     }
 
-    /// Returns the warnings about routes, values, replicas that will not fit, and names.
+    /// Returns the warnings about routes, namespaces, values, replicas that will not fit, and names.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.moved_routes.clone();
+        warnings.extend(self.namespaces.iter().flat_map(|change| change.result.warnings.clone()));
         for service in &self.services {
             warnings.extend(service.result.value_warnings.iter().cloned().chain(service.unfit_warnings()));
             warnings.extend(service.repair_warning());

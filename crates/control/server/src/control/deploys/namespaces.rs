@@ -21,6 +21,7 @@ pub(crate) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
         outcome: outcome.into(),
         previous: applied.previous.as_ref().map(|previous| (&**previous).into()),
         services: applied.services.iter().map(Into::into).collect(),
+        warnings: applied.warnings.clone(),
     }
 }
 
