@@ -2,7 +2,6 @@
 # The runner has to allow Docker in Docker, as those of GitLab.com do.
 .wharf:
   stage: deploy
-  # wharf needs glibc, which the image `docker` lacks.
   image: debian:13-slim
   services: [docker:28-dind]
   variables:
@@ -17,15 +16,22 @@
   id_tokens:
     WHARF_ID_TOKEN:
       aud: $WHARF_CLUSTER
-  # Remove this if the image has these programs.
   before_script:
+    # Remove this if the image has these programs.
     - |
       apt-get update --quiet
-      apt-get install --quiet --yes --no-install-recommends ca-certificates curl git docker-cli docker-buildx
+      apt-get install --quiet --yes --no-install-recommends ca-certificates curl git openssh-client docker-cli docker-buildx
       programs=$(mktemp --directory)
       curl --fail --silent --show-error --location --output "$programs/install" "$WHARF_RELEASE/install"
       sh "$programs/install" "$WHARF_RELEASE" "$programs"
       PATH=$programs:$PATH
+    # For a runner that reaches the hosts only through SSH. ssh refuses a host whose key is not in WHARF_SSH_HOSTS.
+    - |
+      if [ -n "${WHARF_SSH_KEY-}" ]; then
+        eval "$(ssh-agent -s -t 1h)" >/dev/null
+        printf '%s\n' "$WHARF_SSH_KEY" | tr -d '\r' | ssh-add -q -
+        (umask 077; mkdir -p ~/.ssh; printf '%s\n' "$WHARF_SSH_HOSTS" >>~/.ssh/known_hosts)
+      fi
 
 deploy:
   extends: .wharf

@@ -26,4 +26,5 @@ spec:
     configStorage: 4Mi
   # For containers without limits, as in most Compose files.
   defaults: {cpu: 500m, memory: 512Mi}
-  previews: {max: 10, deleteAfter: 7d}
+  # A project with `x-wharf.variables` gets the secret shop-pr/env in its previews.
+  previews: {max: 10, deleteAfter: 7d, variables: env}

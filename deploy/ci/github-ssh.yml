@@ -1,0 +1,109 @@
+# GitHub Actions: deploys the branch main and the previews of pull requests, and reaches the hosts only through SSH.
+# It needs the variables WHARF_RELEASE and WHARF_SSH_HOSTS, and the secrets WHARF_SSH_KEY, WHARF_TOKEN and
+# WHARF_PREVIEW_TOKEN.
+name: deploy
+on:
+  push:
+    branches: [main]
+  # Never use pull_request_target here: it would give the secrets to the code of forks.
+  pull_request:
+    types: [opened, reopened, synchronize, closed]
+
+permissions:
+  contents: read
+
+# The jobs of production, and those of each pull request, run one at a time.
+concurrency: deploy-${{ github.event.number }}
+
+jobs:
+  deploy:
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
+    # Keep WHARF_TOKEN in this environment, and allow it only for main. Each branch can read the other secrets.
+    environment: production
+    env:
+      WHARF_TOKEN: ${{ secrets.WHARF_TOKEN }}
+      WHARF_NAMESPACE: shop
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The history tells wharf whether the deployed commit is newer.
+          fetch-depth: 0
+      # Remove this step if the runner has the wharf binary.
+      - name: Install wharf
+        env:
+          WHARF_RELEASE: ${{ vars.WHARF_RELEASE }}
+        run: |
+          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/install" "$WHARF_RELEASE/install"
+          sh "$RUNNER_TEMP/install" "$WHARF_RELEASE" "$RUNNER_TEMP"
+          echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
+      # ssh refuses a host whose key is not in WHARF_SSH_HOSTS.
+      - name: Set up SSH
+        env:
+          WHARF_SSH_KEY: ${{ secrets.WHARF_SSH_KEY }}
+          WHARF_SSH_HOSTS: ${{ vars.WHARF_SSH_HOSTS }}
+        run: |
+          eval "$(ssh-agent -s -t 1h)" >/dev/null
+          printf '%s\n' "$WHARF_SSH_KEY" | tr -d '\r' | ssh-add -q -
+          (umask 077; mkdir -p ~/.ssh; printf '%s\n' "$WHARF_SSH_HOSTS" >>~/.ssh/known_hosts)
+          echo "SSH_AUTH_SOCK=$SSH_AUTH_SOCK" >>"$GITHUB_ENV"
+      - name: Deploy
+        run: |
+          wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
+          if [ -e service.yaml ]; then
+            docker build --tag "web:$GITHUB_SHA" .
+            wharf image push "web:$GITHUB_SHA"
+            wharf apply --atomic --refuse-older --file service.yaml --set "VERSION=$GITHUB_SHA"
+          else
+            wharf up --detach --atomic --refuse-older --namespace "$WHARF_NAMESPACE"
+          fi
+
+  preview:
+    # Forks get no secrets.
+    if: github.event_name == 'pull_request' && github.event.pull_request.head.repo.full_name == github.repository
+    runs-on: ubuntu-latest
+    # Names contain only the number. The author of a pull request chooses its title and the name of its branch.
+    env:
+      WHARF_TOKEN: ${{ secrets.WHARF_PREVIEW_TOKEN }}
+      WHARF_NAMESPACE: shop-pr-${{ github.event.number }}
+      SITE: shop-pr-${{ github.event.number }}.preview.example.com
+    steps:
+      - uses: actions/checkout@v4
+        if: github.event.action != 'closed'
+        with:
+          persist-credentials: false
+      # Remove this step if the runner has the wharf binary.
+      - name: Install wharf
+        env:
+          WHARF_RELEASE: ${{ vars.WHARF_RELEASE }}
+        run: |
+          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/install" "$WHARF_RELEASE/install"
+          sh "$RUNNER_TEMP/install" "$WHARF_RELEASE" "$RUNNER_TEMP"
+          echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
+      # ssh refuses a host whose key is not in WHARF_SSH_HOSTS.
+      - name: Set up SSH
+        env:
+          WHARF_SSH_KEY: ${{ secrets.WHARF_SSH_KEY }}
+          WHARF_SSH_HOSTS: ${{ vars.WHARF_SSH_HOSTS }}
+        run: |
+          eval "$(ssh-agent -s -t 1h)" >/dev/null
+          printf '%s\n' "$WHARF_SSH_KEY" | tr -d '\r' | ssh-add -q -
+          (umask 077; mkdir -p ~/.ssh; printf '%s\n' "$WHARF_SSH_HOSTS" >>~/.ssh/known_hosts)
+          echo "SSH_AUTH_SOCK=$SSH_AUTH_SOCK" >>"$GITHUB_ENV"
+      - name: Deploy
+        if: github.event.action != 'closed'
+        run: |
+          wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
+          if [ -e service.yaml ]; then
+            docker build --tag "web:$GITHUB_SHA" .
+            wharf image push "web:$GITHUB_SHA"
+            wharf apply --wait --file service.yaml --set "VERSION=$GITHUB_SHA" --set "SITE=$SITE"
+          else
+            # The override file is that of a laptop, so it is left out.
+            for base in compose.yaml compose.yml docker-compose.yml docker-compose.yaml; do [ ! -e "$base" ] || break; done
+            wharf up --detach --remove-orphans --namespace "$WHARF_NAMESPACE" --file "$base" --file compose.ci.yaml
+          fi
+      - name: Delete
+        if: github.event.action == 'closed'
+        run: |
+          wharf delete namespace "$WHARF_NAMESPACE" --all
