@@ -14,6 +14,7 @@ mod demo_image;
 mod deploys;
 mod errors;
 mod examples;
+mod generators;
 mod history;
 mod hostile;
 mod images;
