@@ -21,6 +21,7 @@ mod host_access;
 mod host_folders;
 mod host_lifecycle;
 mod host_repairs;
+mod hosted_runner;
 mod images;
 mod incidents;
 mod ipv6;
