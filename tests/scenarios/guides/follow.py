@@ -34,8 +34,8 @@ from scenarios.harness.images import write_image
 # A page, a text in its blocks that do not run here, and the reason. An empty text stands for all blocks.
 SKIPPED = [
     ("guides/compose", "", "several_hosts/compose_page.rs runs it"),
-    ("guides/move-a-live-site", "", "compose/move-site runs it"),
-    ("guides/survive-the-loss-of-a-host", "", "compose/failover --data runs it"),
+    ("guides/move-a-live-site", "", "the scenario move-site runs it"),
+    ("guides/survive-the-loss-of-a-host", "", "the scenario failover --data runs it"),
     ("start/tour", "", "one_machine/readme.rs and several_hosts/readme.rs run it"),
     ("guides/deploy-from-ci", "--issuer github", "it needs GitHub; one_machine/recipes.rs has its own issuer"),
     ("guides/manifests-to-ci", "--issuer github", "the same"),

@@ -1,1 +1,0 @@
-../scenarios/harness/images.py
