@@ -1,4 +1,4 @@
-//! The installed program and its units, at the places of the packages in `deploy/packaging`.
+//! The installed program and its units, at the places of the packages in `deploy/releasing`.
 //!
 //! An upgrade keeps each file as a hard link `NAME.previous`, so that going back works on a full disk.
 
@@ -14,7 +14,7 @@ use cli::{Failure, OrFail as _};
 
 macro_rules! packaged {
     ($name:literal) => {
-        include_str!(concat!("../../../deploy/packaging/", $name))
+        include_str!(concat!("../../../deploy/releasing/", $name))
     };
 }
 
