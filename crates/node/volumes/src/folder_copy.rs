@@ -62,19 +62,24 @@ impl FolderCopy {
 
     /// Remembers the file system of a folder. `folder` is its present path.
     pub fn note_disk(&self, folder: &Path) -> Result<(), Error> {
-        let changed = mount_point_of(folder).filter(|present| Some(present) != self.disk().as_ref());
+        let known = self.disk()?;
+        let changed = mount_point_of(folder).filter(|present| Some(present) != known.as_ref());
         changed.map_or(Ok(()), |present| self.relink(DISK, &present))
     }
 
     /// Returns the mount point of that file system.
-    pub fn disk(&self) -> Option<PathBuf> {
-        self.0.join(DISK).read_link().ok()
+    pub fn disk(&self) -> Result<Option<PathBuf>, Error> {
+        let path = self.0.join(DISK);
+        match path.read_link() {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            found => found.map(Some).at("read the link", &path),
+        }
     }
 
     /// Fails if it is not mounted. A folder that has got files since is the new place of the data, but older files were
     /// hidden below the mount point.
     pub fn check_disk(&self, folder: &Path) -> Result<(), Error> {
-        let Some(mount_point) = self.disk().filter(|known| !is_mount_point(known)) else { return Ok(()) };
+        let Some(mount_point) = self.disk()?.filter(|known| !is_mount_point(known)) else { return Ok(()) };
         let changed = |found: fs::Metadata| (found.ctime(), found.ctime_nsec());
         let recorded_at =
             self.0.join(DISK).symlink_metadata().map(changed).at("look at a link in", &self.0)?;
@@ -91,14 +96,20 @@ impl FolderCopy {
     }
 
     /// Whether the folder has the files of this copy.
-    pub fn is_in_folder(&self) -> bool {
-        !self.0.join(CONTENT).exists()
+    pub fn is_in_folder(&self) -> Result<bool, Error> {
+        Ok(!self.has(CONTENT)?)
+    }
+
+    /// Whether this directory has an entry. An I/O error must not count as absence, which tells where the data is.
+    fn has(&self, name: &str) -> Result<bool, Error> {
+        let path = self.0.join(name);
+        path.try_exists().at("look at", &path)
     }
 
     /// Opens the folder, if it has the files of this copy.
     pub fn open(&self) -> Result<LocalVolume, Error> {
         let path = self.whole_folder()?;
-        if self.is_in_folder() {
+        if self.is_in_folder()? {
             LocalVolume::open_without_links(&path)
         } else {
             Err(Error::Unfilled { path })
@@ -143,13 +154,19 @@ impl FolderCopy {
         others: &[FolderCopy],
         create_copy: impl FnOnce() -> Result<FolderCopy, Error>,
     ) -> Result<(), Error> {
-        if self.is_in_folder() {
+        if self.is_in_folder()? {
             return Ok(());
         }
         let folder = open_or_create(&self.folder()?)?;
-        let is_covered = others.iter().any(|other| other.is_in_folder() || other.0.join(FILLING).exists());
+        let mut is_covered = false;
+        for other in others {
+            is_covered |= other.is_in_folder()? || other.has(FILLING)?;
+        }
         let created = (!is_covered).then(create_copy).transpose()?;
-        for earlier in others.iter().chain(&created).filter(|other| other.is_in_folder()) {
+        for earlier in others.iter().chain(&created) {
+            if !earlier.is_in_folder()? {
+                continue;
+            }
             let draft = earlier.0.join(DRAFT);
             fs::create_dir_all(&draft).at("create", &draft)?;
             if let Err(error) = Copying::new(&draft)?.pass(&earlier.open()?, Writers::Stopped) {

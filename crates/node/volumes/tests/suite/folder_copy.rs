@@ -76,6 +76,24 @@ fn the_files_of_a_deleted_copy_go_to_a_new_one() {
 }
 
 #[test]
+fn an_io_error_does_not_count_as_an_absent_file() {
+    let top = tempfile::tempdir().unwrap();
+    let (all, at) = (copies(top.path()), |path| top.path().join(path));
+    all[1].fill_folder(&all, no_new_copy).unwrap();
+    fs::rename(at("a/content"), at("saved")).unwrap();
+    // A link to itself fails with ELOOP, also for root.
+    symlink("content", at("a/content")).unwrap();
+    assert!(matches!(all[0].open(), Err(Error::Io { .. })), "the folder has the files of the other copy");
+    assert!(matches!(all[0].fill_folder(&all, no_new_copy), Err(Error::Io { .. })));
+
+    fs::remove_file(at("a/content")).unwrap();
+    fs::rename(at("saved"), at("a/content")).unwrap();
+    symlink("filling", at("a/filling")).unwrap();
+    assert!(matches!(all[0].fill_folder(&all[..1], no_new_copy), Err(Error::Io { .. })));
+    assert_eq!(names(&at("shop/data")), ["new"]);
+}
+
+#[test]
 fn a_restore_with_a_device_file_is_refused() {
     let top = tempfile::tempdir().unwrap();
     let [_, restored] = copies(top.path());

@@ -24,7 +24,7 @@ impl Host {
     /// Returns a copy of a host folder whose files are not in that folder.
     pub(super) fn unfilled_copy(&self, key: &VolumeKey, id: CopyId) -> Result<Option<FolderCopy>, Error> {
         let copy = FolderCopy(self.volumes.path(&copy_name(key, id)?));
-        Ok((id.is_host_folder() && !copy.is_in_folder()).then_some(copy))
+        Ok((id.is_host_folder() && !copy.is_in_folder()?).then_some(copy))
     }
 
     /// Returns the complete copies of a volume that stand for a folder.

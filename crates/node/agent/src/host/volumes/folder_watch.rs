@@ -119,3 +119,21 @@ impl Host {
         troubled.collect()
     }
 }
+
+impl HostVolumes {
+    fn absent_disks(&self, ids: &BTreeMap<VolumeKey, CopyId>) -> BTreeMap<CopyId, String> {
+        let absent = ids.iter().filter(|(_, id)| id.is_host_folder()).filter_map(|(key, id)| {
+            let copy = FolderCopy(self.store.path(&super::copy_name(key, *id).ok()?));
+            let folder = copy.folder().ok()?;
+            // Replicas that an earlier version has started run until the boot that this record is for.
+            let checked = copy.disk().and_then(|known| {
+                if known.is_some() { copy.check_disk(&folder) } else { copy.note_disk(&folder) }
+            });
+            checked
+                .err()
+                .filter(|error| matches!(error, Error::DiskAbsent { .. }))
+                .map(|it| (*id, it.to_string()))
+        });
+        absent.collect()
+    }
+}
