@@ -17,7 +17,7 @@ use crate::{
     membership::{MemberError, MemberRequest},
 };
 
-pub use error::{ImageError, RequestError, ValueError, VolumeError};
+pub use error::{DataError, ImageError, RequestError, ValueError, VolumeError};
 pub use request::{
     Applied, AppliedNamespace, AppliedService, AppliedValueSet, NodeRequest, Reply, Request, UndoOptions,
     VolumeRequest,

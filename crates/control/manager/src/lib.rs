@@ -85,7 +85,7 @@ pub use admission::{DependencyError, check_lost, check_restore, others_in_group}
 pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
 pub use event::{
-    Applied, AppliedNamespace, AppliedService, AppliedValueSet, Effect, Event, Hello, ImageError,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, DataError, Effect, Event, Hello, ImageError,
     NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, UndoOptions, ValueError,
     VolumeError, VolumeRequest,
 };

@@ -83,7 +83,7 @@ fn reason_of(error: &RequestError) -> Reason {
         }
         RequestError::ReleaseCameFirst(_) => Reason::Conflict,
         RequestError::NodeInUse(_) => Reason::NodeInUse,
-        RequestError::VolumeInUse(_) => Reason::VolumeInUse,
+        RequestError::Data(_) => Reason::VolumeInUse,
         RequestError::Limits(_) => Reason::LimitExceeded,
         RequestError::Volume(_) => Reason::Conflict,
         RequestError::Grant(_) => Reason::NotGranted,

@@ -8,7 +8,7 @@ use model::{
 };
 use store::{BackupChange, Rejected, ReportedCopies, State, sole_copies};
 
-use crate::{RequestError, VolumeError};
+use crate::{DataError, RequestError, VolumeError};
 
 pub(super) fn check_removal(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), RequestError> {
     let name = copies.state.node_name(node);
@@ -29,9 +29,7 @@ pub(super) fn check_clearing(state: &State, name: &Name) -> Result<(), RequestEr
     {
         return Ok(());
     }
-    Err(RequestError::VolumeInUse(format!(
-        "namespace {name} has volumes and is not a preview; add --volumes to delete them with their data"
-    )))
+    Err(DataError::NamespaceHasVolumes(name.clone()).into())
 }
 
 /// Refuses to give up a node that works, to end a drill, and restored data that cannot be used now.
@@ -49,9 +47,7 @@ pub(super) fn check_backup_change(
         }
         BackupChange::CancelRestores { subjects } => {
             match subjects.iter().filter_map(BackupSubject::volume).find(|key| copies.is_given_up(key)) {
-                Some(key) => Err(RequestError::VolumeInUse(format!(
-                    "the node has already given up the data of {key}; finish the restore, or restore another backup"
-                ))),
+                Some(key) => Err(DataError::AlreadyGivenUp(key.clone()).into()),
                 None => Ok(()),
             }
         }
@@ -60,7 +56,7 @@ pub(super) fn check_backup_change(
             ids.keys().filter_map(BackupSubject::volume).try_for_each(|key| check_no_run(copies, key))
         }
         BackupChange::Configure { .. } if state.backups().is_drill() => {
-            Err(RequestError::VolumeInUse("this cluster is a drill, which keeps its destination".to_owned()))
+            Err(DataError::DrillKeepsDestination.into())
         }
         BackupChange::Configure { destination }
             if destination.as_ref().map(|it| &it.master_key)
@@ -69,9 +65,7 @@ pub(super) fn check_backup_change(
             let Some(volume) = state.backups().restores().find_map(|(it, _)| it.volume()) else {
                 return Ok(());
             };
-            Err(RequestError::VolumeInUse(format!(
-                "{volume} is being restored; wait, or run `wharf backup cancel {volume}`"
-            )))
+            Err(DataError::RestoreInProgress(volume.clone()).into())
         }
         _ => Ok(()),
     }
@@ -102,9 +96,7 @@ fn check_order(
             | CopyRole::Kept
             | CopyRole::Deleted
             | CopyRole::Unwanted => {
-                return Err(RequestError::VolumeInUse(format!(
-                    "the same restore of {key} has just ended; see `wharf backup status`"
-                )));
+                return Err(DataError::RestoreEnded(key.clone()).into());
             }
         }
     }
@@ -117,8 +109,9 @@ fn check_in_place(
     ReportedCopies { state, observed }: ReportedCopies<'_>,
     key: &VolumeKey,
 ) -> Result<(), RequestError> {
-    let refuse =
-        |reason: &str| Err(RequestError::VolumeInUse(format!("{key} cannot be restored in place: {reason}")));
+    let refuse = |reason: &str| {
+        Err(DataError::NotRestorableInPlace { volume: key.clone(), reason: reason.to_owned() }.into())
+    };
     let Some(current) = state.volumes().get(key).map(|volume| volume.current) else { return Ok(()) };
     let mut there = state.replicas_on(current.node);
     if current.id.is_host_folder() {
@@ -146,18 +139,12 @@ fn check_members_stopped(state: &State, key: &VolumeKey) -> Result<(), RequestEr
     let Some(user) = users.find(|it| it.spec.replication == Replication::Partial && it.wanted() > 0) else {
         return Ok(());
     };
-    Err(RequestError::VolumeInUse(format!(
-        "the members of {0} have to be restored together: run `wharf scale {0} 0`, restore the volume of each, and deploy \
-         again; or use `wharf backup restore`",
-        user.key
-    )))
+    Err(DataError::MembersNotStopped(user.key.clone()).into())
 }
 
 fn check_no_run(copies: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), RequestError> {
     let Some(run) = copies.active_run([key]).filter(|_| copies.state.is_shared(key)) else { return Ok(()) };
-    Err(RequestError::VolumeInUse(format!(
-        "{run} uses volume {key}, and a restore stops all its users: try again when the run has ended, or cancel it"
-    )))
+    Err(DataError::UsedByRun { volume: key.clone(), run }.into())
 }
 
 /// Refuses to remove a node that has the only copy of an image that no registry has.
@@ -215,9 +202,7 @@ pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) 
     let node = copies.state.node(node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(node)]))?;
     let (state, name) = (copies.state, &node.info.name);
     if !node.scheduling.is_open() {
-        let message =
-            format!("node {name} takes no replicas: it is cordoned or being drained; name another one");
-        return Err(RequestError::VolumeInUse(message));
+        return Err(DataError::NodeUnschedulable(name.clone()).into());
     }
     check_no_run(copies, key)?;
     check_members_stopped(state, key)?;
@@ -229,13 +214,9 @@ pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) 
     }
     match others_in_group(state, key).find(|(_, there)| there.info.id != node.info.id) {
         None => Ok(()),
-        Some((volume, there)) => {
-            let message = format!(
-                "its users also need volume {}.{} on node {}: restore {key} there, then move both with `wharf volume \
-                 move`",
-                volume.name, volume.slot, there.info.name
-            );
-            Err(RequestError::VolumeInUse(message))
+        Some((other, there)) => {
+            Err(DataError::GroupOnOtherNode { volume: key.clone(), other, node: there.info.name.clone() }
+                .into())
         }
     }
 }

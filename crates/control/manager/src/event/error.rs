@@ -18,8 +18,8 @@ pub enum RequestError {
     Invalid(String),
     #[error("{0}")]
     NodeInUse(String),
-    #[error("{0}")]
-    VolumeInUse(String),
+    #[error(transparent)]
+    Data(#[from] DataError),
     #[error("release {0} has deployed another commit meanwhile; nothing was changed")]
     ReleaseCameFirst(u64),
     /// Independent refusals of one request.
@@ -148,7 +148,7 @@ impl RequestError {
             RequestError::Rejected(_)
             | RequestError::Invalid(_)
             | RequestError::NodeInUse(_)
-            | RequestError::VolumeInUse(_)
+            | RequestError::Data(_)
             | RequestError::ReleaseCameFirst(_)
             | RequestError::Images(_)
             | RequestError::Several(_)
@@ -180,6 +180,56 @@ impl RequestError {
             | RequestError::Overloaded => false,
         }
     }
+}
+
+/// The reason why a request would lose data or leave it unusable, or conflicts with a restore.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DataError {
+    #[error("namespace {0} has volumes and is not a preview; add --volumes to delete them with their data")]
+    NamespaceHasVolumes(Name),
+    #[error("the node has already given up the data of {0}; finish the restore, or restore another backup")]
+    AlreadyGivenUp(VolumeKey),
+    #[error("this cluster is a drill, which keeps its destination")]
+    DrillKeepsDestination,
+    #[error("{0} is being restored; wait, or run `wharf backup cancel {0}`")]
+    RestoreInProgress(VolumeKey),
+    #[error("the same restore of {0} has just ended; see `wharf backup status`")]
+    RestoreEnded(VolumeKey),
+    #[error("{volume} cannot be restored in place: {reason}")]
+    NotRestorableInPlace { volume: VolumeKey, reason: String },
+    #[error(
+        "the members of {0} have to be restored together: run `wharf scale {0} 0`, restore the volume of each, and deploy \
+         again; or use `wharf backup restore`"
+    )]
+    MembersNotStopped(ServiceKey),
+    #[error(
+        "{run} uses volume {volume}, and a restore stops all its users: try again when the run has ended, or cancel it"
+    )]
+    UsedByRun { volume: VolumeKey, run: String },
+    #[error("node {0} takes no replicas: it is cordoned or being drained; name another one")]
+    NodeUnschedulable(Name),
+    #[error(
+        "its users also need volume {}.{} on node {node}: restore {volume} there, then move both with `wharf volume move`",
+        .other.name, .other.slot
+    )]
+    GroupOnOtherNode { volume: VolumeKey, other: VolumeKey, node: Name },
+    #[error(
+        "{service} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it is ready, \
+         or `wharf rollout undo {service} --release={release} --downgrade` ends it"
+    )]
+    MayBeUpgrading { service: ServiceKey, release: u64 },
+    #[error(
+        "the older image of {services} would start on data that the newer one may have changed, so nothing was taken back; \
+         if it can read that data, run `wharf rollout undo {first} --release={release} --downgrade`"
+    )]
+    NeedsDowngrade { first: String, services: String, release: u64 },
+    #[error(
+        "{remaining} of the {formerly} members of {service} are no majority, so they could not work; keep more of them, stop \
+         all with `wharf scale {service} 0`, or deploy a single server without `replication`"
+    )]
+    NoMajority { service: ServiceKey, remaining: u32, formerly: u32 },
+    #[error("{service} would continue with the data of member 1, which {reason}")]
+    FirstMemberMayLackData { service: ServiceKey, reason: String },
 }
 
 /// The reason why a volume cannot be copied or shared.

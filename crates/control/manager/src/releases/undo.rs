@@ -16,7 +16,7 @@ use model::{
 use store::{Apply, Command, Rejected};
 
 use super::{data::has_newer_data, values::Return, verdict::failure};
-use crate::{Codec, Manager, RequestError, UndoOptions, requests::Change};
+use crate::{Codec, DataError, Manager, RequestError, UndoOptions, requests::Change};
 
 /// The services that return, and the terms of that.
 struct Undo<'a> {
@@ -220,10 +220,7 @@ impl<C: Codec> Manager<C> {
         if may_interrupt || !self.may_be_upgrading(service, record, at) {
             return Ok(());
         }
-        Err(RequestError::VolumeInUse(format!(
-            "{key} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it is ready, \
-             or `wharf rollout undo {key} --release={number} --downgrade` ends it"
-        )))
+        Err(DataError::MayBeUpgrading { service: key.clone(), release: number }.into())
     }
 
     fn check_downgrades(&self, undo: &Undo<'_>, returns: &[Return<'_>]) -> Result<(), RequestError> {
@@ -231,12 +228,12 @@ impl<C: Codec> Manager<C> {
             returns.iter().filter(|it| !undo.downgrades && has_newer_data(it.state, it.service, it.earlier));
         let names = Vec::from_iter(downgraded.map(|it| it.service.key.to_string()));
         let Some(first) = names.first() else { return Ok(()) };
-        Err(RequestError::VolumeInUse(format!(
-            "the older image of {} would start on data that the newer one may have changed, so nothing was taken back; \
-             if it can read that data, run `wharf rollout undo {first} --release={} --downgrade`",
-            names.join(", "),
-            undo.number
-        )))
+        Err(DataError::NeedsDowngrade {
+            first: first.clone(),
+            services: names.join(", "),
+            release: undo.number,
+        }
+        .into())
     }
 
     /// The undo comes first, because an apply of the earlier template would have stages and a migration.

@@ -6,7 +6,7 @@ use model::{Replica, ServiceKey, Slot, StopReason, Timestamp, VolumeKey};
 use store::{ReportedCopies, State, VolumeChange};
 
 use super::explain_conflict;
-use crate::{Codec, Manager, RequestError};
+use crate::{Codec, DataError, Manager, RequestError};
 
 impl<C: Codec> Manager<C> {
     /// Stores which member of each group has all the data, because nobody can say that once they have stopped.
@@ -78,10 +78,7 @@ pub(crate) fn check_remaining(
     let formerly =
         old.filter(|old| old.spec.has_members() && new.spec.has_members()).map_or(0, |old| old.wanted());
     if 2 * remaining <= formerly {
-        return Err(RequestError::VolumeInUse(format!(
-            "{remaining} of the {formerly} members of {key} are no majority, so they could not work; keep more of them, stop \
-             all with `wharf scale {key} 0`, or deploy a single server without `replication`"
-        )));
+        return Err(DataError::NoMajority { service: key.clone(), remaining, formerly }.into());
     }
     let names = after.target_template(new).into_iter().flat_map(|template| template.volumes());
     let mut volumes = names.map(|name| VolumeKey::of_slot(key, Slot::FIRST, name));
@@ -102,5 +99,5 @@ pub(crate) fn check_remaining(
             VolumeKey { slot, ..first }
         ),
     };
-    Err(RequestError::VolumeInUse(format!("{key} would continue with the data of member 1, which {reason}")))
+    Err(DataError::FirstMemberMayLackData { service: key.clone(), reason }.into())
 }
