@@ -7,7 +7,7 @@
 use model::{Desired, Mode, Replica, Scheduling, Service, Timestamp};
 use store::{Observations, State, Step};
 
-use crate::{Plan, eviction::Eviction};
+use crate::{Plan, draft::Eviction};
 
 /// Returns the steps that forget such replicas, and the time at which the next one counts as lost.
 pub(crate) fn plan(state: &State, observed: &Observations, service: &Service, now: Timestamp) -> Plan {

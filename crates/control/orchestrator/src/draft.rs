@@ -3,27 +3,50 @@
 //! Only this module and `tracks` add steps. Each step also changes the slots, so that later decisions of the same plan
 //! take it into account.
 
+mod eviction;
 mod tracks;
 
 use std::collections::BTreeMap;
 
+pub(crate) use eviction::{Awaited, Eviction};
 use model::{
-    Desired, IdSource, Instruction, Mode, OnFailure, PauseCause, Phase, Replica, RestartWhen, RevisionNumber,
-    RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp,
-    Transfer, UpdateOrder, VolumeCopy,
+    Desired, IdSource, Instruction, Mode, Name, NodeId, OnFailure, PauseCause, Phase, Replica, RestartWhen,
+    RevisionNumber, RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot,
+    StopReason, Timestamp, Transfer, VolumeCopy,
 };
 use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
 
 use crate::{
-    eviction::Eviction,
-    failback, holding,
     limits::RolloutLimits,
-    moves,
     slot_replica::SlotReplica,
-    startup::{self, Dependencies},
     wanted::{Wanted, wanted},
 };
+
+/// The progress of the services that a rollout depends on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Dependencies {
+    /// All services are far enough, the last one since `since`.
+    Ready {
+        since: Option<Timestamp>,
+    },
+    Awaited {
+        service: Name,
+    },
+    /// The rollout of a service has failed, so that this one cannot continue.
+    Failed {
+        service: Name,
+        reason: String,
+    },
+    /// The services are ready, but the run that the rollout waits for has not ended.
+    Run,
+    /// The backup that precedes the rollout has not ended.
+    Backup,
+    /// The run or the backup that the rollout waits for has ended without success.
+    RunFailed {
+        reason: String,
+    },
+}
 
 pub(crate) struct Draft<'a> {
     pub(crate) state: &'a State,
@@ -38,7 +61,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) rollout: Rollout,
     /// Whether an outdated replica was kept only because too few others are available.
     pub(crate) is_blocked_by_availability: bool,
-    /// The progress of the services that this one depends on.
+    /// The progress of the services that this one depends on. [`crate::reconcile`] sets it before the first step.
     pub(crate) dependencies: Dependencies,
     /// Whether the plan evicts a replica that was available at the target.
     pub(crate) has_evicted_available: bool,
@@ -97,7 +120,7 @@ impl<'a> Draft<'a> {
         }
         let wanted = wanted(state, observations, service, service.revision);
         let limits = limits(state, service, &wanted, &slots, service.revision);
-        let mut draft = Draft {
+        Draft {
             state,
             observations,
             service,
@@ -112,9 +135,7 @@ impl<'a> Draft<'a> {
             spent: service.spent_slots().clone(),
             slots,
             steps: Vec::new(),
-        };
-        draft.dependencies = startup::dependencies(&draft);
-        draft
+        }
     }
 
     pub(crate) fn into_steps(self) -> Vec<Step> {
@@ -222,19 +243,9 @@ impl<'a> Draft<'a> {
         Some(due.max(since.unwrap_or_default() + self.service.spec.update.progress_deadline))
     }
 
-    /// Whether a replica of the target may run in a vacant slot.
-    pub(crate) fn may_run_in(&self, slot: Slot) -> bool {
-        self.is_free(slot) && !holding::is_held_back(self)
-    }
-
-    /// Whether the order of the rollout allows a replica to run in a vacant slot. None runs while the last changes of
-    /// its volumes are copied.
-    pub(crate) fn is_free(&self, slot: Slot) -> bool {
-        let is_its_turn = match self.limits.order {
-            UpdateOrder::StartFirst => true,
-            UpdateOrder::StopFirst => self.is_vacated(slot),
-        };
-        is_its_turn && !self.transfer(slot).is_some_and(Transfer::is_switching)
+    /// Returns the node to which the replica of a slot moves.
+    pub(crate) fn destination(&self, slot: Slot) -> Option<NodeId> {
+        self.slot(slot).iter().find(|one| one.is_kept() && one.eviction == Eviction::Moved)?.target
     }
 
     /// Returns the transfer that concerns the next replica of a slot, or else the last one that failed.
@@ -247,19 +258,6 @@ impl<'a> Draft<'a> {
     pub(crate) fn is_stable(&self, revision: RevisionNumber) -> bool {
         let revision = self.state.revision(&self.service.key, revision);
         revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
-    }
-
-    /// Whether none of the slot's replicas runs, except those that were given up with their node or their data. A prepared replica
-    /// may start only then, even if the service uses start-first now: its node reserved the resources of its
-    /// predecessor for it.
-    pub(crate) fn is_vacated(&self, slot: Slot) -> bool {
-        let is_out_of_the_way = |replica: &SlotReplica<'_>| {
-            let is_given_up =
-                !replica.is_kept() && (replica.eviction.is_lost() || replica.has_discarded_copy);
-            let may_return = replica.eviction.is_lost() && failback::awaited_until(self, replica).is_some();
-            replica.has_ended() || replica.desired == Desired::Prepared || is_given_up || may_return
-        };
-        self.slot(slot).iter().all(is_out_of_the_way)
     }
 
     // Steps.
@@ -325,7 +323,7 @@ impl<'a> Draft<'a> {
         }
         let id = ids.replica();
         self.steps.push(Step::Create { id, slot, revision, desired });
-        let target = self.wanted.node_of(slot).or_else(|| moves::destination(self, slot));
+        let target = self.wanted.node_of(slot).or_else(|| self.destination(slot));
         self.steps.extend(target.map(|node| Step::Target { id, node: Some(node) }));
         let replica = SlotReplica { target, ..SlotReplica::created(id, slot, revision, desired, self.now) };
         self.slots.entry(slot).or_default().push(replica);

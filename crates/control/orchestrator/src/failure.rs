@@ -23,12 +23,10 @@ use model::{
 use store::State;
 
 use crate::{
-    draft::Draft,
+    draft::{Dependencies, Draft},
     error_rates, members, refusals, rollout,
     slot_replica::SlotReplica,
-    stages,
-    startup::{self, Dependencies},
-    watch,
+    stages, startup, watch,
 };
 
 pub(crate) enum Verdict {

@@ -6,8 +6,8 @@
 use model::{RolloutPhase, Service};
 
 use crate::{
-    draft::Draft,
-    startup::{self, Dependencies},
+    draft::{Dependencies, Draft},
+    startup,
 };
 
 /// Returns the reason why the rollout to another revision may not go on. `None` if it may.

@@ -9,7 +9,9 @@
 
 use model::{Desired, Mode, OnFailure, RevisionNumber, RolloutPhase, Slot, Timestamp, UpdateOrder};
 
-use crate::{draft::Draft, failure, scale::REPLACE_FAILED_AFTER, slot_replica::SlotReplica, startup};
+use crate::{
+    draft::Draft, failure, scale::REPLACE_FAILED_AFTER, slot_replica::SlotReplica, startup, vacancy,
+};
 
 /// Whether no replica of the target may start, not even in a vacant slot. A revision that already serves is not held
 /// back: filling a slot that lost its replica takes precedence then.
@@ -23,7 +25,7 @@ pub(crate) fn is_held_back(draft: &Draft<'_>) -> bool {
 pub(crate) fn stand_in(draft: &Draft<'_>, slot: Slot) -> Option<RevisionNumber> {
     let is_needed = match draft.successor(slot).filter(|new| new.desired == Desired::Running) {
         None => {
-            draft.is_free(slot)
+            vacancy::is_free(draft, slot)
                 && (is_held_back(draft) || lost_at(draft, slot).is_some() && is_stalled(draft))
         }
         // It had the room of the surge beside the lost replica, so the stand-in needs none.

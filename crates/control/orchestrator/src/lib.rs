@@ -58,6 +58,7 @@ mod stages;
 mod startup;
 mod trial;
 mod unhealthy;
+mod vacancy;
 mod waiting;
 mod wanted;
 mod watch;
@@ -102,7 +103,8 @@ pub fn reconcile(
         return clearing;
     }
     let mut draft = Draft::new(state, observed, service, now);
-    let dependencies = draft.dependencies.clone();
+    let dependencies = startup::dependencies(&draft);
+    draft.dependencies = dependencies.clone();
     draft.forget_removed();
     let outlook = if service.deleting_since.is_some() {
         let waiting_on = Vec::from_iter(delete::delete(&mut draft));

@@ -6,7 +6,12 @@
 
 use model::{Desired, Millis, RevisionNumber, Slot, Timestamp, TransferPurpose, WaitingOn};
 
-use crate::{draft::Draft, eviction::Eviction, rollout, scale, slot_replica::SlotReplica, waiting::Outlook};
+use crate::{
+    draft::{Draft, Eviction},
+    rollout, scale,
+    slot_replica::SlotReplica,
+    waiting::Outlook,
+};
 
 /// The time without readiness after which a member counts as broken. It may then be stopped although others are broken
 /// too, so that a deploy can repair them all.

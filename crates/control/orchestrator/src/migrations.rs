@@ -11,7 +11,7 @@ use model::{
 };
 use store::State;
 
-use crate::{failure::rollback_target, startup::Dependencies};
+use crate::{draft::Dependencies, failure::rollback_target};
 
 /// Returns [`ReleasedService::waits_for`] for the services of a release. `state` has its changes.
 pub fn awaited_migrations(state: &State, released: &[ReleasedService]) -> BTreeMap<ServiceKey, Vec<Name>> {

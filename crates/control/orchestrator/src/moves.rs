@@ -3,9 +3,13 @@
 //! Such a replica is evicted, and its successor gets the target. A move is only an improvement, so it is abandoned at
 //! the first difficulty: the target is cleared, the replica stays, and its successor stops as a surplus one.
 
-use model::{Mode, NodeId, RolloutPhase, Slot, Timestamp};
+use model::{Mode, NodeId, RolloutPhase, Timestamp};
 
-use crate::{draft::Draft, eviction::Eviction, failure, slot_replica::SlotReplica};
+use crate::{
+    draft::{Draft, Eviction},
+    failure,
+    slot_replica::SlotReplica,
+};
 
 /// Clears the targets of all moves that cannot succeed.
 pub(crate) fn cancel_failed(draft: &mut Draft<'_>) {
@@ -16,7 +20,7 @@ pub(crate) fn cancel_failed(draft: &mut Draft<'_>) {
         let to = one.target.filter(|to| one.is_kept() && one.node != Some(*to));
         to.is_some_and(|to| match one.node {
             Some(_) => !may_continue(draft, one, to),
-            None => destination(draft, one.slot) != Some(to),
+            None => draft.destination(one.slot) != Some(to),
         })
     };
     // The placed replicas are first, because their successors follow their targets.
@@ -27,11 +31,6 @@ pub(crate) fn cancel_failed(draft: &mut Draft<'_>) {
             draft.clear_target(&replica);
         }
     }
-}
-
-/// Returns the node to which the replica of a slot moves.
-pub(crate) fn destination(draft: &Draft<'_>, slot: Slot) -> Option<NodeId> {
-    draft.slot(slot).iter().find(|one| one.is_kept() && one.eviction == Eviction::Moved)?.target
 }
 
 fn may_continue(draft: &Draft<'_>, old: &SlotReplica<'_>, to: NodeId) -> bool {

@@ -12,8 +12,10 @@
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::Draft, error_rates, eviction::Eviction, failback, failure, global, holding, members, scale,
-    slot_replica::SlotReplica, stages, watch,
+    draft::{Draft, Eviction},
+    error_rates, failback, failure, global, holding, members, scale,
+    slot_replica::SlotReplica,
+    stages, vacancy, watch,
 };
 
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.
@@ -262,7 +264,7 @@ fn surge(draft: &mut Draft<'_>, ids: &mut IdSource) {
         .collect();
     for slot in next {
         match draft.successor(slot) {
-            Some(prepared) if draft.is_vacated(slot) => draft.start(&prepared),
+            Some(prepared) if vacancy::is_vacated(draft, slot) => draft.start(&prepared),
             Some(prepared) => {
                 // It was prepared for stop-first, so its node has no resources for it beside the outdated replica. The
                 // service uses start-first now.

@@ -3,7 +3,7 @@
 
 use model::{Desired, IdSource, Millis, Phase, RolloutPhase, Slot, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, holding, members, slot_replica::SlotReplica, startup, watch};
+use crate::{draft::Draft, failure, holding, members, slot_replica::SlotReplica, startup, vacancy, watch};
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a
 /// replica that fails at once is created. It can be shorter if the cluster's time was set since the creation, but
@@ -38,11 +38,12 @@ pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
             // A prepared replica would reserve the resources that the run may need.
             None if draft.rollout.awaited_run.is_some() => {}
             None => {
-                let desired = if draft.may_run_in(slot) { Desired::Running } else { Desired::Prepared };
+                let desired =
+                    if vacancy::may_run_in(draft, slot) { Desired::Running } else { Desired::Prepared };
                 draft.create(slot, draft.target, desired, ids);
             }
-            Some(prepared) if prepared.desired == Desired::Prepared && draft.is_vacated(slot) => {
-                if draft.may_run_in(slot) {
+            Some(prepared) if prepared.desired == Desired::Prepared && vacancy::is_vacated(draft, slot) => {
+                if vacancy::may_run_in(draft, slot) {
                     draft.start(&prepared);
                 }
             }

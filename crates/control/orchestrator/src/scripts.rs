@@ -4,7 +4,10 @@
 
 use model::{Desired, FeatureLevel, Mode, Phase, RestartWhen, ScriptState};
 
-use crate::{draft::Draft, eviction::Eviction, slot_replica::SlotReplica};
+use crate::{
+    draft::{Draft, Eviction},
+    slot_replica::SlotReplica,
+};
 
 pub(crate) fn plan(draft: &mut Draft<'_>) {
     if draft.service.spec.mode != Mode::Replicated || draft.state.level() < FeatureLevel::SCRIPTS {

@@ -16,7 +16,10 @@ use model::{
 use store::ReportedCopies;
 
 use crate::{
-    draft::Draft, eviction::Eviction, holding, rollout, scale, slot_replica::SlotReplica, startup,
+    draft::{Draft, Eviction},
+    holding, rollout, scale,
+    slot_replica::SlotReplica,
+    startup,
     waiting::Outlook,
 };
 

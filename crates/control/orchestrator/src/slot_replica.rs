@@ -8,7 +8,9 @@ use model::{
 };
 use store::Observations;
 
-use crate::{eviction::Eviction, refusals};
+use crate::draft::Eviction;
+
+const MAX_REFUSALS: usize = 10;
 
 /// One replica of a slot. `desired` includes the steps of the plan so far.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +64,7 @@ impl<'a> SlotReplica<'a> {
             is_node_silent,
             silent_since: report.filter(|_| is_node_silent).map(|report| report.since),
             observed: observations.replica(replica.id).map(|observed| &**observed),
-            needs_other_node: refusals::needs_other_node(replica, observations),
+            needs_other_node: needs_other_node(replica, observations),
             exhausted: observations.refusals().exhausted(replica.id),
             has_discarded_copy: false,
             ended_early: false,
@@ -217,4 +219,11 @@ impl<'a> SlotReplica<'a> {
     pub(crate) fn was_ever_ready(&self) -> bool {
         self.observed.is_some_and(|seen| seen.timeline.ready.is_some() || seen.ready_since.is_some())
     }
+}
+
+/// Whether the node refused the replica, and another node should try.
+pub(crate) fn needs_other_node(replica: &Replica, observed: &Observations) -> bool {
+    let was_refused = observed.replica(replica.id).is_some_and(|seen| Observed::failed_to_prepare(seen));
+    let refusals = || observed.refusals().count(&replica.service, replica.revision);
+    was_refused && (replica.target.is_some() || refusals() <= MAX_REFUSALS)
 }

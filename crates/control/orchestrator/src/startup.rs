@@ -19,36 +19,15 @@ use model::{
     RevisionStatus, RolloutPhase, Service, ServiceKey, Timestamp, UpdateOrder,
 };
 
-use crate::{RolloutLimits, draft::Draft, early_start, handovers, migrations, watch};
+use crate::{
+    RolloutLimits,
+    draft::{Dependencies, Draft},
+    early_start, handovers, migrations, watch,
+};
 
 /// How long exits are tolerated after the rollout of another service has ended. Longer than the restart backoff of a
 /// node at that point.
 const TOLERATED_AFTER: Millis = Millis::from_secs(30);
-
-/// The progress of the services that a rollout depends on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Dependencies {
-    /// All services are far enough, the last one since `since`.
-    Ready {
-        since: Option<Timestamp>,
-    },
-    Awaited {
-        service: Name,
-    },
-    /// The rollout of a service has failed, so that this one cannot continue.
-    Failed {
-        service: Name,
-        reason: String,
-    },
-    /// The services are ready, but the run that the rollout waits for has not ended.
-    Run,
-    /// The backup that precedes the rollout has not ended.
-    Backup,
-    /// The run or the backup that the rollout waits for has ended without success.
-    RunFailed {
-        reason: String,
-    },
-}
 
 /// Returns the progress of everything that has to happen before a new replica starts.
 pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {

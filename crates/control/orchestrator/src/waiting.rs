@@ -4,14 +4,11 @@ use model::{Desired, Millis, OnFailure, RolloutPhase, Slot, Timestamp, WaitingOn
 use store::ReportedCopies;
 
 use crate::{
-    draft::Draft,
-    early_start,
-    eviction::{Awaited, Eviction},
-    failback, failure, global, halts, holding, moves,
+    draft::{Awaited, Dependencies, Draft, Eviction},
+    early_start, failback, failure, global, halts, holding, moves,
     rollout::{all_outdated, silent_too_long_from},
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
-    startup::Dependencies,
     watch,
 };
 

@@ -3,8 +3,8 @@
 use model::{RevisionNumber, Rollout, RolloutPhase, Stage, StageProgress};
 use store::Step;
 
-use super::Draft;
-use crate::{limits::RolloutLimits, slot_replica::SlotReplica, startup::Dependencies};
+use super::{Dependencies, Draft};
+use crate::{limits::RolloutLimits, slot_replica::SlotReplica};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Track {

@@ -6,7 +6,7 @@ use model::{
 use store::RunStep;
 
 use super::Planner;
-use crate::{eviction::Eviction, refusals};
+use crate::{draft::Eviction, slot_replica::needs_other_node};
 
 /// The longest reason that is stored, in characters. Nodes supply the text.
 const MAX_REASON: usize = 500;
@@ -68,9 +68,7 @@ impl Planner<'_> {
         };
         let Some(node) = replica.node else { return self.change_without_node(run, replica) };
         match self.observed.replica(replica.id).filter(|seen| seen.has_ended()) {
-            Some(_) if attempt.end.is_none() && refusals::needs_other_node(replica, self.observed) => {
-                Change::Withdraw
-            }
+            Some(_) if attempt.end.is_none() && needs_other_node(replica, self.observed) => Change::Withdraw,
             Some(seen) => Change::End(reported_ending(seen, run.halt, self.now)),
             None if self.eviction(replica).is_lost() => {
                 let reason = format!("node {} is down", self.state.node_name(node));

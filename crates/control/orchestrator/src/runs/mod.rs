@@ -22,7 +22,10 @@ use model::{
 };
 use store::{Observations, RunStep, State, Step};
 
-use crate::{Plan, eviction::Eviction, startup::Dependencies};
+use crate::{
+    Plan,
+    draft::{Dependencies, Eviction},
+};
 
 /// How long the job of a `wharf run` remains after its run, so that the client can read why it failed.
 const TEMPORARY_JOB_KEPT: Millis = Millis::from_secs(5);

@@ -8,7 +8,7 @@ use model::{
 use store::RunStep;
 
 use super::Planner;
-use crate::startup::Dependencies;
+use crate::draft::Dependencies;
 
 /// The progress of one slot of a run.
 #[derive(Clone, Copy, Debug)]
