@@ -114,7 +114,7 @@ pub async fn run(
     reachability::spawn(host.clone(), answered_hosts, balancer.subscribe(), event_sender.clone());
     packet_loss::spawn(host.clone(), balancer.subscribe());
     tokio::spawn(paths::test_periodically(host.clone(), balancer.subscribe()));
-    resolver::spawn(&host.names, subnet.gateway(), kept_sockets);
+    resolver::spawn(&host.networking.names, subnet.gateway(), kept_sockets);
     ipv6_ports::spawn(balancer.subscribe());
     tokio::spawn(crate::state::boot::record_life(host.config.alive_path()));
     tokio::spawn(firewalls::keep_open(host.clone()));
@@ -131,7 +131,7 @@ pub async fn run(
     if let Some(tls) = &tls {
         let has_encrypted = directory.nodes().values().any(|listing| listing.encryption.key().is_some());
         if has_encrypted && host.network.can_encrypt() {
-            host.tunnel_keys.resume(tls.tunnel_key.borrow().clone());
+            host.networking.tunnel_keys.resume(tls.tunnel_key.borrow().clone());
         }
         peer_server::spawn(&host, Arc::clone(tls), balancer.subscribe());
     }

@@ -26,7 +26,7 @@ pub(crate) mod usage;
 pub(crate) mod volumes;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     net::Ipv4Addr,
     path::PathBuf,
     sync::Arc,
@@ -36,7 +36,7 @@ use std::{
 use ::volumes::VolumeStore;
 use agent_core::ContainerId;
 use image::{Prepared, Store};
-use model::{ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, VolumeOrders};
+use model::{ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet};
 use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
 use parking_lot::Mutex;
@@ -45,7 +45,7 @@ use supervision::Panicked;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use self::networking::addresses::{OwnAddresses, PeerPaths};
+use self::{networking::Networking, usage::HostUsage, volumes::HostVolumes};
 use crate::{
     config::Config,
     counters::Counters,
@@ -58,10 +58,8 @@ use crate::{
 pub use error::HostError;
 pub(crate) use lifecycle::exits::{exit_of, unknown_exit};
 pub(crate) use lifecycle::run::KEPT_ATTEMPT;
-use networking::{tunnel_keys::TunnelKeys, zone::Names};
 use puller::Puller;
 pub(crate) use usage::Meter;
-use usage::history::History;
 pub(crate) use usage::node::node_info;
 pub(crate) use volumes::copy_locks::CopyLock;
 
@@ -74,7 +72,7 @@ const _: () =
     assert!(network::Overlay::VXLAN_PORT_BESIDE_WIREGUARD == model::reserved_ports::UNENCRYPTED_OVERLAY);
 const _: () = assert!(network::RESOLVER_PORT == model::reserved_ports::RESOLVER);
 
-/// Shared by all tasks. Cheap to clone.
+/// The state of each folder below, and the resources that they share. Shared by all tasks, and cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Host {
     pub(crate) config: Arc<Config>,
@@ -82,13 +80,7 @@ pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) images: Store,
     pub(crate) values: Arc<ValueStore>,
-    volumes: Arc<VolumeStore>,
-    copy_locks: Arc<volumes::copy_locks::CopyLocks>,
-    pub(crate) freezes: Arc<volumes::freezes::Freezes>,
-    /// The work for volumes, as the leader ordered it last.
-    pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
-    pub(crate) volume_inventory: Arc<Inventory>,
-    pub(crate) provisional: Arc<volumes::provisional::Watch>,
+    pub(crate) volumes: Arc<HostVolumes>,
     pub(crate) demo_image: Arc<demo_image::DemoImage>,
     pub(crate) puller: Arc<Puller>,
     /// The node id and the connection to the current session's server, while there is one.
@@ -97,27 +89,15 @@ pub(crate) struct Host {
     /// Set in the first agent after a boot. Only the session uses it.
     pub(crate) boot: Option<Boot>,
     pub(crate) network: Arc<Network>,
-    pub(crate) tunnel_keys: Arc<TunnelKeys>,
-    pub(crate) addresses: Arc<watch::Sender<OwnAddresses>>,
-    pub(crate) peer_paths: Arc<watch::Sender<PeerPaths>>,
-    /// The ends of the tunnels.
-    peers: Arc<Mutex<BTreeMap<NodeId, network::Peer>>>,
-    abilities: runtime::Abilities,
-    firewalls: Arc<networking::firewalls::Firewalls>,
-    /// The names of the hosts that receive only small packets.
-    packet_loss: Arc<Mutex<Vec<String>>>,
-    pub(crate) paths: Arc<Mutex<networking::problems::Paths>>,
+    pub(crate) networking: Arc<Networking>,
     /// The results of tests and measurements, for the next heartbeat.
     pub(crate) symptoms: Arc<Mutex<model::Symptoms>>,
-    pub(crate) names: Arc<Names>,
     users: Arc<container::users::MappingPolicy>,
     restrictions: Arc<lifecycle::restriction::InEffect>,
     /// The time by which old files are deleted.
     settled_time: Arc<SettledTime>,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) history: Arc<History>,
-    service_routes: Arc<Mutex<networking::host_network::ServiceRoutes>>,
-    watched_backends: Arc<Mutex<networking::stale_connections::Watched>>,
+    pub(crate) usage: Arc<HostUsage>,
     state: Arc<Mutex<HostState>>,
 }
 
@@ -218,43 +198,24 @@ impl Host {
         let puller = Arc::new(Puller::new(config.registries.clone()));
         Ok(Host {
             demo_image: Arc::new(demo_image::DemoImage::open(&config, &images)),
-            volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
-            history: Arc::new(History::new(config.history_dir())),
-            addresses: Arc::new(watch::Sender::new(OwnAddresses {
-                main: address,
-                others: BTreeSet::new(),
-                nat: network::Nat::None,
-            })),
-            peer_paths: Arc::new(watch::Sender::new(networking::addresses::stored_paths(&config))),
-            peers: Arc::default(),
-            abilities: runtime::abilities(&config.images_dir()),
+            volumes: Arc::new(HostVolumes::new(volumes, Inventory::open(config.volume_history_path(), node))),
+            networking: Arc::new(Networking::open(&config, address)),
+            usage: Arc::new(HostUsage::new(&config)),
             config,
             subnet,
             runtime,
             images,
             values: Arc::new(values),
-            volumes: Arc::new(volumes),
-            copy_locks: Default::default(),
-            freezes: Default::default(),
-            provisional: Arc::default(),
-            volume_orders: Arc::new(watch::Sender::new(VolumeOrders::default())),
             puller,
             uplink: Arc::new(watch::Sender::new(None)),
             clock,
             network,
-            tunnel_keys: Default::default(),
-            firewalls: Default::default(),
-            packet_loss: Default::default(),
-            paths: Default::default(),
             symptoms: Default::default(),
-            names: Default::default(),
             users,
             restrictions: Arc::default(),
             settled_time: Default::default(),
             boot: None,
             counters: Default::default(),
-            service_routes: Arc::default(),
-            watched_backends: Arc::default(),
             state,
         })
     }

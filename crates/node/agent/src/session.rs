@@ -227,7 +227,7 @@ impl Session {
         let mut failed_dials = 0;
         loop {
             // A server whose address has changed may be on this host, or on that of a node that has called from there.
-            let hosts = || [vec![Ipv4Addr::LOCALHOST], self.host.moved_peers()].concat();
+            let hosts = || [vec![Ipv4Addr::LOCALHOST], self.host.networking.moved_peers()].concat();
             let is_search = self.endpoints.search(failed_dials, hosts);
             let started_at = Instant::now();
             let ended = match self.serve().await {
@@ -297,8 +297,8 @@ impl Session {
         let tls = self.endpoints.tls().filter(|_| self.host.network.can_encrypt());
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());
         let announced = self.tunnel_key.as_mut().map(|key| key.borrow_and_update().clone());
-        let tunnel_key = announced.map(|key| self.host.tunnel_keys.announce(key));
-        (self.node.address, self.node.facts) = (self.host.address(), self.facts());
+        let tunnel_key = announced.map(|key| self.host.networking.tunnel_keys.announce(key));
+        (self.node.address, self.node.facts) = (self.host.networking.address(), self.facts());
         let hello = Hello {
             protocol_version: PROTOCOL_VERSION,
             node: self.node.clone(),
@@ -346,7 +346,7 @@ impl Session {
         // During an election, a server may accept a hello and then end the session. Queued exits would be lost with it.
         self.has_leader = false;
         self.leaving.begin_session();
-        let (mut addresses, announced) = (self.host.addresses.subscribe(), self.node.address);
+        let (mut addresses, announced) = (self.host.networking.addresses.subscribe(), self.node.address);
         loop {
             let message = tokio::select! {
                 message = inbound.message() => {
@@ -384,7 +384,7 @@ impl Session {
                 }
                 true = async { addresses.wait_for(|it| it.main != announced).await.is_ok() } => return SessionEnd::Moved,
                 key = next(&mut self.tunnel_key) => {
-                    let tunnel_key = Some(self.host.tunnel_keys.announce(key));
+                    let tunnel_key = Some(self.host.networking.tunnel_keys.announce(key));
                     AgentMessage::Report(Report { tunnel_key, ..Report::default() })
                 }
                 belief = next(&mut trust_changes) => AgentMessage::TrustReport(self.node.id, belief),
@@ -444,7 +444,7 @@ impl Session {
             Some(Message::Directory(update)) => {
                 let mut update = DirectoryUpdate::try_from(update)?;
                 let leaving = update.take_entry(self.node.id).and_then(|own| {
-                    self.host.tunnel_keys.listed(own.encryption);
+                    self.host.networking.tunnel_keys.listed(own.encryption);
                     self.leaving.update(&own)
                 });
                 // In this order, because the directory says whether clients wait for a successor.
@@ -471,9 +471,9 @@ impl Session {
             Some(Message::Volumes(orders)) => {
                 let orders = VolumeOrders::try_from(orders)?;
                 // This is durable before the assignments that follow can start a replica.
-                self.host.volume_inventory.learn(&orders.current);
+                self.host.volumes.inventory.learn(&orders.current);
                 // The answer is a report, also if nothing has changed.
-                self.host.volume_orders.send_replace(orders);
+                self.host.volumes.orders.send_replace(orders);
                 Ok(())
             }
             Some(Message::Trial(request)) => {

@@ -78,7 +78,7 @@ impl Removals {
     }
 }
 
-/// Executes the orders in [`Host::volume_orders`] until the agent ends.
+/// Executes the orders in `HostVolumes::orders` until the agent ends.
 pub(crate) fn spawn(
     host: Host,
     node: NodeId,
@@ -94,7 +94,7 @@ pub(crate) fn spawn(
 
 /// Puts restored files into their host folders as soon as their copies are the current ones.
 async fn fill_folders(host: Host) {
-    let mut orders = host.volume_orders.subscribe();
+    let mut orders = host.volumes.orders.subscribe();
     loop {
         let mut current = orders.borrow_and_update().current.clone();
         current.retain(|_, copy| copy.id.is_host_folder());
@@ -123,9 +123,9 @@ async fn fill_folders(host: Host) {
 }
 
 async fn work(host: Host, peers: Peers, events: EventSender) {
-    let mut orders = host.volume_orders.subscribe();
+    let mut orders = host.volumes.orders.subscribe();
     let mut copies: BTreeMap<CopyId, Incoming> = BTreeMap::new();
-    let progressed = Arc::clone(&host.provisional.reporter);
+    let progressed = Arc::clone(&host.volumes.provisional.reporter);
     let mut removals = Removals::default();
     let mut reported = None;
     loop {
@@ -146,7 +146,7 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
             Some(gone) = removals.attempt.join_next() => removals.finish(&host, &gone.unwrap_or_default()),
             _ = timeout(wait, progressed.notified()) => removals.start(&host),
         };
-        let _waiting = std::mem::take(&mut *host.provisional.waiting.lock());
+        let _waiting = std::mem::take(&mut *host.volumes.provisional.waiting.lock());
         let inventory = list(&host).await.ok().filter(|listed| reported.as_ref() != Some(listed));
         if inventory.is_some() {
             reported.clone_from(&inventory);
@@ -164,8 +164,8 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
 /// Returns the inventory of this node. Saves its history if that failed before.
 pub(crate) async fn list(host: &Host) -> Result<VolumeInventory, volumes::Error> {
     let listed = host.blocking(|host| {
-        host.volume_inventory.learn(&BTreeMap::new());
-        host.volume_inventory.list(host.list_copies())
+        host.volumes.inventory.learn(&BTreeMap::new());
+        host.volumes.inventory.list(host.volumes.list_copies())
     });
     listed.await.map_err(volumes::Error::source)?
 }
@@ -209,6 +209,6 @@ fn remove(host: &Host, unwanted: Vec<CopyId>) -> Vec<CopyId> {
             }
         }
     }
-    host.volume_inventory.set_removal_problems(problems);
+    host.volumes.inventory.set_removal_problems(problems);
     gone
 }

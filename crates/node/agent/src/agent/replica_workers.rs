@@ -126,7 +126,7 @@ impl ReplicaWorkers {
     }
 
     pub(crate) fn monitor(&self, id: ContainerId) {
-        self.context.host.history.containers.add_adopted(&self.context.host, &id);
+        self.context.host.usage.history.containers.add_adopted(&self.context.host, &id);
         monitor::spawn(self.context.host.clone(), id, self.context.events.clone());
     }
 }
@@ -189,7 +189,7 @@ impl WorkerContext {
                 }
                 self.report(Event::Started { id: id.clone(), result });
                 if runs {
-                    self.host.history.containers.add_started(&self.host, &id);
+                    self.host.usage.history.containers.add_started(&self.host, &id);
                     monitor::spawn(self.host.clone(), id, self.events.clone());
                 }
             }

@@ -64,7 +64,8 @@ pub(crate) fn spawn(
         let mut repaired_at: Option<Instant> = None;
         let mut connected: Option<Arc<Directory>> = None;
         let mut stored: Option<Arc<Directory>> = None;
-        let (mut own, mut paths) = (host.addresses.subscribe(), host.peer_paths.subscribe());
+        let (mut own, mut paths) =
+            (host.networking.addresses.subscribe(), host.networking.peer_paths.subscribe());
         while received.is_ok() {
             loop {
                 let LoadBalancerConfig { serial, ports, services, directory, policies } =

@@ -44,9 +44,10 @@ pub(crate) async fn follow(host: Host, tls: Option<Arc<HostTls>>) {
 }
 
 async fn update(host: &Host, local: &[Ipv4Addr], seen: &BTreeSet<Ipv4Addr>, servers: &[String]) {
-    let mut main = host.address();
+    let mut main = host.networking.address();
     // A new address may be that of a VPN which leads to the servers.
-    let is_known = |address: &Ipv4Addr| *address == main || host.addresses.borrow().others.contains(address);
+    let is_known =
+        |address: &Ipv4Addr| *address == main || host.networking.addresses.borrow().others.contains(address);
     if !local.contains(&main) || !local.iter().all(is_known) {
         let found = host.blocking(|host| main_address(&host.config)).await;
         main = found.ok().filter(|it| !it.is_loopback()).unwrap_or(main);
@@ -55,9 +56,9 @@ async fn update(host: &Host, local: &[Ipv4Addr], seen: &BTreeSet<Ipv4Addr>, serv
     let others = all.filter(|it| *it != main).take(HostFacts::MAX_ADDRESSES).collect();
     let nat = if seen.iter().all(|it| local.contains(it)) { Nat::None } else { Nat::Present };
     let new = OwnAddresses { main, others, nat };
-    if *host.addresses.borrow() != new {
+    if *host.networking.addresses.borrow() != new {
         tracing::info!(%main, others = ?new.others, "the addresses of this host have changed");
-        host.addresses.send_replace(new);
+        host.networking.addresses.send_replace(new);
     }
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn spawn(host: Host, configs: watch::Receiver<LoadBalancerConfig>) {
 
 async fn run(host: Host, configs: watch::Receiver<LoadBalancerConfig>) -> io::Result<()> {
     // A restart forgets the earlier findings.
-    host.set_packet_loss(Vec::new());
+    host.networking.set_packet_loss(Vec::new());
     let echo = Echo::open()?;
     let readable = async_fd::watch(&echo, Interest::READABLE)?;
     let (mut hosts, mut reported) = (Hosts::default(), BTreeSet::new());
@@ -69,7 +69,7 @@ async fn run(host: Host, configs: watch::Receiver<LoadBalancerConfig>) -> io::Re
                 true => tracing::info!("large packets reach all hosts again"),
                 false => tracing::warn!(?names, "some hosts receive small packets, but not large ones"),
             }
-            host.set_packet_loss(names);
+            host.networking.set_packet_loss(names);
             reported = losing;
         }
     }

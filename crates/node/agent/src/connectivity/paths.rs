@@ -58,11 +58,12 @@ pub(crate) async fn test_periodically(host: Host, configs: watch::Receiver<LoadB
     let mut failures: BTreeMap<Path, u32> = BTreeMap::new();
     for round in (0..).take_while(|_| configs.has_changed().is_ok()) {
         sleep(PAUSE).await;
-        let mut tests = start_tests(&host, host.address(), &configs.borrow());
+        let mut tests = start_tests(&host, host.networking.address(), &configs.borrow());
         let asker = host.clone();
         tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round)));
         let mut results = tests.join_all().await;
-        results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), Some(false))));
+        results
+            .extend(host.networking.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), Some(false))));
         failures = count_failures(&failures, results);
         publish(&host, &failures);
     }
@@ -119,6 +120,7 @@ fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> J
     }
     let has_proxy = neighbour.is_some_and(|(node, _)| !config.directory.proxies().except.contains(node));
     let of_proxies = host
+        .networking
         .proxy_ports()
         .into_iter()
         .flat_map(|port| [own(port, address.into()), next(port).filter(|_| has_proxy)]);
@@ -209,7 +211,7 @@ fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
             )),
         }
     }
-    let (mut paths, mut symptoms) = (host.paths.lock(), host.symptoms.lock());
+    let (mut paths, mut symptoms) = (host.networking.paths.lock(), host.symptoms.lock());
     symptoms.neighbour = of_neighbour.first().map(|(node, _)| *node);
     symptoms.neighbour_ports = of_neighbour.into_iter().map(|(_, port)| port).collect();
     (paths.replicas_answer, paths.broken) = (replicas_answer, broken);

@@ -47,18 +47,18 @@ pub(crate) async fn choose(
     mut calls: mpsc::Receiver<(NodeId, Ipv4Addr)>,
 ) {
     let (mut choices, mut probes) = (BTreeMap::<NodeId, Choice>::new(), JoinSet::new());
-    let mut own = host.addresses.subscribe();
+    let mut own = host.networking.addresses.subscribe();
     // The configuration before the first one has no nodes.
     let mut is_running = configs.changed().await.is_ok();
     while is_running {
         let (directory, now) = (configs.borrow_and_update().directory.clone(), Instant::now());
-        let avoided = host.paths.lock().avoided.clone();
+        let avoided = host.networking.paths.lock().avoided.clone();
         choices
             .retain(|node, choice| directory.nodes().get(node).is_some_and(|it| it.address == choice.listed));
         for (node, listing) in directory.nodes().iter().filter(|(_, it)| !it.address.is_loopback()) {
             let choice = choices
                 .entry(*node)
-                .or_insert_with(|| Choice::new(listing.address, host.path_to(*node, listing)));
+                .or_insert_with(|| Choice::new(listing.address, host.networking.path_to(*node, listing)));
             if probes.len() < MAX_PROBES
                 && let Some(mut probe) = choice.begin_probe(
                     now,
@@ -66,7 +66,7 @@ pub(crate) async fn choose(
                     if avoided.contains(node) { Pings::Fail } else { Pings::Work },
                 )
             {
-                probe.candidates.retain(|address| *address != host.address());
+                probe.candidates.retain(|address| *address != host.networking.address());
                 let is_encrypted = listing.encryption.key().is_some() && host.network.can_encrypt();
                 let (node, result) =
                     (*node, run(probe, tls.clone(), *node, listing.subnet.filter(|_| !is_encrypted)));
@@ -107,11 +107,11 @@ async fn run(probe: Probe, tls: Arc<HostTls>, node: NodeId, plain: Option<Subnet
 }
 
 async fn publish(host: &Host, paths: PeerPaths) {
-    if *host.peer_paths.borrow() == paths {
+    if *host.networking.peer_paths.borrow() == paths {
         return;
     }
     let (path, text) = (host.config.peer_paths_path(), serde_json::to_string(&paths).unwrap_or_default());
-    host.peer_paths.send_replace(paths);
+    host.networking.peer_paths.send_replace(paths);
     if let Ok(Err(error)) = blocking(move || std::fs::write(path, text)).await {
         tracing::warn!(%error, "cannot store the addresses of other nodes; the next agent looks for them again");
     }

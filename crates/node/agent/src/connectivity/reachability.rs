@@ -57,7 +57,7 @@ async fn run(
 ) -> io::Result<()> {
     // A restart forgets the earlier findings.
     let _ = events.send(LoopEvent::Core(Event::NodesUnreachable(BTreeSet::new())));
-    host.paths.lock().avoided.clear();
+    host.networking.paths.lock().avoided.clear();
     let echo = Echo::open()?;
     let readable = async_fd::watch(&echo, Interest::READABLE)?;
     let mut answered = answered_file::read(&answered_hosts);
@@ -93,11 +93,11 @@ async fn run(
             answered_file::write(&answered_hosts, &now_answered);
             answered = now_answered;
         }
-        let now_unreachable = peers.unreachable(&host.paths.lock().replicas_answer);
+        let now_unreachable = peers.unreachable(&host.networking.paths.lock().replicas_answer);
         if now_unreachable != unreachable {
             report(&unreachable, &now_unreachable, &configs.borrow().directory);
             unreachable.clone_from(&now_unreachable);
-            host.paths.lock().avoided.clone_from(&unreachable);
+            host.networking.paths.lock().avoided.clone_from(&unreachable);
             // Fails only while the agent ends.
             let _ = events.send(LoopEvent::Core(Event::NodesUnreachable(now_unreachable)));
         }

@@ -39,7 +39,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
         };
         provisional::report_writes(&host, id.replica).await;
         host.forget_answers(&id);
-        host.history.containers.remove(&host.runtime, &id, &exit.cause);
+        host.usage.history.containers.remove(&host.runtime, &id, &exit.cause);
         // Fails only while the agent ends. The next agent then finds the exit record.
         let _ = events.send(LoopEvent::Core(Event::Exited { id, exit }));
     });

@@ -40,7 +40,7 @@ pub(crate) async fn run(
     target: &ProbeTarget,
     timeout: Millis,
 ) -> Result<(), ProbeFailure> {
-    host.freezes.outside(id.replica, || run_once(host, id, target, timeout)).await
+    host.volumes.freezes.outside(id.replica, || run_once(host, id, target, timeout)).await
 }
 
 async fn run_once(

@@ -7,12 +7,12 @@ pub(crate) mod firewalls;
 pub(super) mod host_network;
 pub(crate) mod problems;
 pub(super) mod server_ports;
-pub(super) mod stale_connections;
-pub(super) mod tunnel_keys;
+mod stale_connections;
+mod tunnel_keys;
 pub(crate) mod zone;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
 };
 
@@ -22,9 +22,28 @@ use model::{
     Directory, DirectoryEntry, NodeId, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity, is_public,
 };
 use network::{Peer, PeerPath, Reach, VirtualService};
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
+use self::addresses::{OwnAddresses, PeerPaths};
 use super::Host;
-use crate::state::directory_file;
+use crate::{config::Config, state::directory_file};
+
+/// The addresses, keys and names of this host's network, and the results of its tests.
+pub(crate) struct Networking {
+    pub(crate) tunnel_keys: tunnel_keys::TunnelKeys,
+    pub(crate) addresses: watch::Sender<OwnAddresses>,
+    pub(crate) peer_paths: watch::Sender<PeerPaths>,
+    /// The ends of the tunnels.
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    firewalls: firewalls::Firewalls,
+    /// The names of the hosts that receive only small packets.
+    packet_loss: Mutex<Vec<String>>,
+    pub(crate) paths: Mutex<problems::Paths>,
+    pub(crate) names: zone::Names,
+    service_routes: Mutex<host_network::ServiceRoutes>,
+    watched_backends: Mutex<stale_connections::Watched>,
+}
 
 impl Host {
     /// Stores the directory. Returns whether that succeeded.
@@ -48,16 +67,16 @@ impl Host {
             let key = listing.encryption.key().map(|key| network::PublicKey::new(key.0));
             peers.insert(
                 *node,
-                Peer { address: listing.address, subnet, key, path: self.path_to(*node, listing) },
+                Peer { address: listing.address, subnet, key, path: self.networking.path_to(*node, listing) },
             );
         }
-        let encryption = self.tunnel_keys.encryption();
+        let encryption = self.networking.tunnel_keys.encryption();
         let is_exposed =
             |peer: &Peer| (encryption.is_none() || peer.key.is_none()) && is_public(*peer.endpoint().ip());
         self.symptoms.lock().unencrypted =
             peers.iter().filter(|(_, peer)| is_exposed(peer)).map(|(node, _)| *node).collect();
-        self.peers.lock().clone_from(&peers);
-        let own = self.addresses.borrow().clone();
+        self.networking.peers.lock().clone_from(&peers);
+        let own = self.networking.addresses.borrow().clone();
         self.network.set_address(own.main, own.nat);
         match self.network.connect(&Vec::from_iter(peers.into_values()), encryption.as_ref()) {
             Err(error @ network::Error::NoOverlay) => {
@@ -66,35 +85,6 @@ impl Host {
             }
             other => other,
         }
-    }
-
-    pub(crate) fn path_to(&self, node: NodeId, listing: &DirectoryEntry) -> PeerPath {
-        let paths = self.peer_paths.borrow();
-        paths
-            .get(&node.0)
-            .filter(|(listed, _)| *listed == listing.address)
-            .map(|(_, path)| path.clone())
-            .unwrap_or_default()
-    }
-
-    /// Returns the addresses of another node's agent. Its gateway leads through the tunnel.
-    pub(crate) fn agent_addresses(&self, node: NodeId, listed: SocketAddr) -> String {
-        let Some(peer) = self.peers.lock().get(&node).cloned() else { return listed.to_string() };
-        let (gateway, port) = (peer.subnet.gateway(), listed.port());
-        match peer.path.reach {
-            Reach::Unknown => format!("{listed},{gateway}:{port}"),
-            Reach::Direct(address) => format!("{address}:{port}"),
-            Reach::Answering(_) => format!("{gateway}:{port}"),
-        }
-    }
-
-    /// Returns the addresses at which other nodes have answered in place of those in the directory.
-    pub(crate) fn moved_peers(&self) -> Vec<Ipv4Addr> {
-        self.peers
-            .lock()
-            .values()
-            .filter_map(|peer| Some(*peer.endpoint().ip()).filter(|it| *it != peer.address))
-            .collect()
     }
 
     /// Returns how others reach a replica over IPv6.
@@ -159,9 +149,61 @@ impl Host {
         }
         let virtual_services: Vec<_> = balanced.into_values().collect();
         // The names come first, because changes of the firewall can take long.
-        self.names.set_services(services, &self.network);
+        self.networking.names.set_services(services, &self.network);
         self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)?;
         self.route_to_services(listed);
         self.end_stale_connections(ports, services)
+    }
+}
+
+impl Networking {
+    /// Reads the stored paths to other nodes. `main` is the address of this node.
+    pub(super) fn open(config: &Config, main: Ipv4Addr) -> Networking {
+        let own = OwnAddresses { main, others: BTreeSet::new(), nat: network::Nat::None };
+        Networking {
+            tunnel_keys: Default::default(),
+            addresses: watch::Sender::new(own),
+            peer_paths: watch::Sender::new(addresses::stored_paths(config)),
+            peers: Default::default(),
+            firewalls: Default::default(),
+            packet_loss: Default::default(),
+            paths: Default::default(),
+            names: Default::default(),
+            service_routes: Default::default(),
+            watched_backends: Default::default(),
+        }
+    }
+
+    pub(crate) fn address(&self) -> Ipv4Addr {
+        self.addresses.borrow().main
+    }
+
+    pub(crate) fn path_to(&self, node: NodeId, listing: &DirectoryEntry) -> PeerPath {
+        let paths = self.peer_paths.borrow();
+        paths
+            .get(&node.0)
+            .filter(|(listed, _)| *listed == listing.address)
+            .map(|(_, path)| path.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the addresses of another node's agent. Its gateway leads through the tunnel.
+    pub(crate) fn agent_addresses(&self, node: NodeId, listed: SocketAddr) -> String {
+        let Some(peer) = self.peers.lock().get(&node).cloned() else { return listed.to_string() };
+        let (gateway, port) = (peer.subnet.gateway(), listed.port());
+        match peer.path.reach {
+            Reach::Unknown => format!("{listed},{gateway}:{port}"),
+            Reach::Direct(address) => format!("{address}:{port}"),
+            Reach::Answering(_) => format!("{gateway}:{port}"),
+        }
+    }
+
+    /// Returns the addresses at which other nodes have answered in place of those in the directory.
+    pub(crate) fn moved_peers(&self) -> Vec<Ipv4Addr> {
+        self.peers
+            .lock()
+            .values()
+            .filter_map(|peer| Some(*peer.endpoint().ip()).filter(|it| *it != peer.address))
+            .collect()
     }
 }

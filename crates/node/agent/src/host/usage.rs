@@ -19,8 +19,12 @@ use model::{Bytes, FolderDisk, MilliCpu, Name, NodeHealth, Resources, Symptoms, 
 use runtime::Runtime;
 use rustix::fs::StatVfsMountFlags;
 
-use self::disk_use::{lacks_inodes, lacks_space};
+use self::{
+    disk_use::{lacks_inodes, lacks_space},
+    history::History,
+};
 use super::{Host, Sandbox};
+use crate::config::Config;
 
 /// Values are rounded down to these steps, so that an idle host reports constant values.
 const CPU_STEP: u64 = 10;
@@ -30,6 +34,19 @@ const DISK_STEP: u64 = 64 << 20;
 /// The shortest pause between two measurements of the volumes, and the most sizes in a heartbeat.
 const VOLUME_PAUSE: Duration = Duration::from_secs(30);
 const MAX_MEASURED_VOLUMES: usize = 1_000;
+
+/// The limits that this host can enforce, and the history of its usage.
+pub(crate) struct HostUsage {
+    abilities: runtime::Abilities,
+    pub(crate) history: History,
+}
+
+impl HostUsage {
+    pub(super) fn new(config: &Config) -> HostUsage {
+        let history = History::new(config.history_dir());
+        HostUsage { abilities: runtime::abilities(&config.images_dir()), history }
+    }
+}
 
 /// Measures the processor usage between two calls.
 #[derive(Debug, Default)]

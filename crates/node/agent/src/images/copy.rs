@@ -154,10 +154,11 @@ async fn copy_from(
     image: &Digest,
     extent: Extent,
 ) -> Result<Result<(), Refusal>, ActionError> {
-    let channel = match tls.dial(source.node, host.agent_addresses(source.node, source.address)).await {
-        Ok(channel) => channel,
-        Err(error) => return Ok(Err(Refusal { kind: RefusalKind::Unreachable, reason: chain(&error) })),
-    };
+    let channel =
+        match tls.dial(source.node, host.networking.agent_addresses(source.node, source.address)).await {
+            Ok(channel) => channel,
+            Err(error) => return Ok(Err(Refusal { kind: RefusalKind::Unreachable, reason: chain(&error) })),
+        };
     let (store, image) = (host.images.clone(), image.clone());
     let copy = move || {
         let parts = RemoteParts { channel, runtime: Handle::current(), refusals: Refusals::new() };

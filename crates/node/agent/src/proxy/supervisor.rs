@@ -158,7 +158,7 @@ impl Supervisor {
     /// Updates `cut_off_since`, and returns whether it has changed.
     fn check_reach(&mut self, leader: Leader) -> bool {
         let Some(Order { services, directory, .. }) = &self.order else { return false };
-        let unreachable = self.host.paths.lock().avoided.clone();
+        let unreachable = self.host.networking.paths.lock().avoided.clone();
         let fails = self.goal.serves && is_cut_off(self.node, services, directory, &unreachable, leader);
         // The events of a node without a leader arrive late, so the second one states the duration.
         let change = match (self.cut_off_since, fails) {
@@ -220,7 +220,7 @@ impl Supervisor {
             true => self.sockets.bind(&self.config.listeners).await,
             false => self.sockets.close(),
         }
-        self.host.set_proxy_ports(self.sockets.ports());
+        self.host.networking.set_proxy_ports(self.sockets.ports());
         let wants_responses = self.count_responses_at <= Instant::now();
         if wants_responses {
             self.count_responses_at = Instant::now() + POLL_INTERVAL;

@@ -52,7 +52,7 @@ pub(super) async fn serve(
     {
         let host = host.clone();
         let received = stream.read_archive("backup", move |mut chunks| {
-            let folder = host.create_temporary_copy()?;
+            let folder = host.volumes.create_temporary_copy()?;
             io::copy(&mut chunks, &mut File::create(folder.path().join(STATE_FILE))?)?;
             Ok(folder)
         });
@@ -86,8 +86,8 @@ impl Job {
                 let (volume, lock) = match self.host.lock_for_reading(&key, id) {
                     Ok(opened) => opened,
                     Err(error) => {
-                        let is_file = self.host.folder_of(id).is_some_and(|path| path.is_file());
-                        let failure = (self.host.has_had_copy(&key, id) && !is_file)
+                        let is_file = self.host.volumes.folder_of(id).is_some_and(|path| path.is_file());
+                        let failure = (self.host.volumes.has_had_copy(&key, id) && !is_file)
                             .then(|| error_chain::chain(&error));
                         self.report(Report::Skipped(Skipped { subject: folder.subject, failure }))?;
                         continue;
@@ -98,7 +98,7 @@ impl Job {
                 locked.push((volume, lock));
                 copies.push((key, id));
             } else {
-                let content = state.take().map_or_else(|| self.host.create_temporary_copy(), Ok)?;
+                let content = state.take().map_or_else(|| self.host.volumes.create_temporary_copy(), Ok)?;
                 if let BackupSubject::Image(digest) = &subject
                     && let Err(error) = self.host.images.export(digest, content.path())
                 {
@@ -109,7 +109,7 @@ impl Job {
                 folder.directory = text(content.path());
                 temporaries.push(content);
             }
-            let staging = self.host.create_temporary_copy()?;
+            let staging = self.host.volumes.create_temporary_copy()?;
             save.folders.push(Folder { staging: text(staging.path()), ..folder });
             temporaries.push(staging);
         }
@@ -160,7 +160,7 @@ impl Job {
         match folder.subject.parse()? {
             BackupSubject::Volume(key) => self.restore_volume(&key, folder),
             BackupSubject::Image(digest) => {
-                let content = self.host.create_temporary_copy()?;
+                let content = self.host.volumes.create_temporary_copy()?;
                 self.fetch(folder.clone(), content.path())?;
                 self.host.images.import_folder(&digest, content.path())?;
                 self.host.images.add_names(&digest, &folder.names)?;
@@ -172,7 +172,7 @@ impl Job {
 
     fn restore_volume(&self, key: &VolumeKey, folder: Folder) -> Result<(), StreamError> {
         let id = CopyId(folder.copy);
-        let _no_starts = self.host.lock_exclusively(key, id)?;
+        let _no_starts = self.host.volumes.lock_exclusively(key, id)?;
         // An earlier attempt may have left a part of the data, or all of it.
         let (path, stage) = self.host.create_partial_copy(key, id)?;
         if stage != CopyStage::Partial {
@@ -185,7 +185,7 @@ impl Job {
         }
         // After a failure, the copy stays for the next attempt, until the leader discards it.
         self.fetch(folder, &path)?;
-        Ok(self.host.end_restore(key, id)?)
+        Ok(self.host.volumes.end_restore(key, id)?)
     }
 
     /// Sends the state, or the archive or the list of a part of a volume.
@@ -194,7 +194,7 @@ impl Job {
         if part.as_ref().is_some_and(|part| part.only_list) {
             return self.run(Work::Read(folder), &[]);
         }
-        let content = self.host.create_temporary_copy()?;
+        let content = self.host.volumes.create_temporary_copy()?;
         self.fetch(folder, content.path())?;
         if let Some(part) = part {
             let volume = LocalVolume::open(content.path())?.only(&part.path)?;

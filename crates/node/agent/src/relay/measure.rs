@@ -47,7 +47,7 @@ pub(super) async fn serve_history(
     request: v1::ReadHistory,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let history = host.history.read(request).await?;
+    let history = host.usage.history.read(request).await?;
     Ok(stream.send(Frame::History(history)).await?)
 }
 

@@ -73,11 +73,11 @@ fn write_part(
     let volume = volume.only(path)?;
     if let Some(age_ms) = part.fetch_age_ms {
         let began = now.checked_sub(Duration::from_millis(age_ms)).unwrap_or(UNIX_EPOCH);
-        of.host.record_fetch(of.key, of.id, path, began)?;
+        of.host.volumes.record_fetch(of.key, of.id, path, began)?;
     }
     if !part.only_list {
         // Files can also be rescued from a full disk.
-        if let Err(error) = of.host.record_save(of.key, of.id, path) {
+        if let Err(error) = of.host.volumes.record_save(of.key, of.id, path) {
             tracing::warn!(volume = %of.key, error = chain(&error), "cannot record the copied files");
         }
         return Ok(volumes::write_archive(&volume, Writers::Running, Compression::None, output)?);
@@ -186,8 +186,8 @@ pub(super) async fn write(
 }
 
 fn restore(host: &Host, key: &VolumeKey, id: CopyId, archive: Chunks) -> Result<(), Error> {
-    let _no_starts = host.lock_exclusively(key, id)?;
+    let _no_starts = host.volumes.lock_exclusively(key, id)?;
     let (path, _) = host.create_partial_copy(key, id)?;
     volumes::restore_archive(archive, &path)?;
-    host.end_restore(key, id)
+    host.volumes.end_restore(key, id)
 }

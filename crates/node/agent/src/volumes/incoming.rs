@@ -170,7 +170,7 @@ impl Copy {
         progressed: &Mutex<Instant>,
     ) -> Result<Duration, Error> {
         let (host, volume) = (&self.host, &order.volume);
-        let _no_starts = host.lock_exclusively(volume, order.id)?;
+        let _no_starts = host.volumes.lock_exclusively(volume, order.id)?;
         let (path, stage) = host.create_partial_copy(volume, order.id)?;
         if stage == CopyStage::Used || host.runs_with_copy(order.id) {
             return Err(Error::Used { path });
@@ -198,14 +198,14 @@ impl Copy {
             *progressed.lock() = Instant::now();
             match (stage, activity) {
                 (CopyStage::Complete, Activity::Writing) => {
-                    host.set_stage(volume, order.id, CopyStage::Partial)
+                    host.volumes.set_stage(volume, order.id, CopyStage::Partial)
                 }
                 _ => Ok(()),
             }
         };
         let report = copying.pass(&Watched { source, watch: &watch }, writers)?;
         if writers == Writers::Stopped {
-            host.set_stage(volume, order.id, CopyStage::Complete)?;
+            host.volumes.set_stage(volume, order.id, CopyStage::Complete)?;
         }
         Ok(report.duration)
     }

@@ -27,7 +27,7 @@ pub(super) async fn watch(host: Host) {
         }
         // Most programs that write at all do so when they start.
         tokio::select! {
-            () = host.provisional.started.notified() => sleep(INTERVAL).await,
+            () = host.volumes.provisional.started.notified() => sleep(INTERVAL).await,
             () = sleep(pause), if !is_idle => {}
         }
     }
@@ -43,7 +43,7 @@ pub(crate) async fn report_writes(host: &Host, replica: ReplicaId) {
     // After an error, the copies stay, and `watch` tries again.
     let _checked = host.blocking(move |host| host.check_provisional(Some(replica))).await;
     let (waiting, reported) = oneshot::channel();
-    host.provisional.waiting.lock().push(waiting);
-    host.provisional.reporter.notify_one();
+    host.volumes.provisional.waiting.lock().push(waiting);
+    host.volumes.provisional.reporter.notify_one();
     let _dropped = reported.await;
 }

@@ -59,7 +59,7 @@ impl RemoteVolume {
         let directory = peers.configs.borrow().directory.clone();
         let entry = directory.nodes().get(&node).ok_or_else(unknown)?;
         let tls = peers.tls.as_ref().ok_or_else(unknown)?;
-        let address = host.agent_addresses(node, SocketAddr::new(entry.address.into(), PEER_PORT));
+        let address = host.networking.agent_addresses(node, SocketAddr::new(entry.address.into(), PEER_PORT));
         let limit = if order.is_final { LAST_MESSAGE_TIMEOUT } else { MESSAGE_TIMEOUT };
         let waiter = Waiter { runtime: Handle::current(), orders, limit };
         let channel = waiter.wait(tls.dial(node, address))?.map_err(Error::source)?;

@@ -69,7 +69,7 @@ impl VolumeServer {
         let id = CopyId(of.copy);
         let volume = of.volume.ok_or_else(|| Status::invalid_argument("the request names no volume"))?;
         let volume = VolumeKey::try_from(volume)?;
-        if !self.0.volume_orders.borrow().outgoing.contains(&(id, caller)) {
+        if !self.0.volumes.orders.borrow().outgoing.contains(&(id, caller)) {
             let message = format!("node {caller} may not read copy {id} of volume {volume} yet");
             return Err(Status::permission_denied(message));
         }

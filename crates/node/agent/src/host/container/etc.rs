@@ -36,7 +36,7 @@ impl Host {
         let names = host_names(&name, assignment.template.domain_name.as_deref());
         // With `hostNetwork`, the sandbox only forwards queries, so that the resolver sees the replica's address.
         let (address, resolver) = match assignment.template.host_network {
-            true => (self.address(), address),
+            true => (self.networking.address(), address),
             false => (address, self.subnet.gateway()),
         };
         let files = EtcFiles {

@@ -21,7 +21,7 @@ impl Host {
         }
         for record in records {
             self.state.lock().present.insert(record.id());
-            self.hold_provisional(&record.assignment);
+            self.volumes.hold_provisional(&record.assignment);
             if let Some(address) = record.address {
                 self.reserve_address(&record.id().to_string(), address);
                 if found.sandboxes.contains(&record.id()) {

@@ -52,12 +52,12 @@ impl Host {
         state.sandboxes.remove(&replica);
         state.present.remove(&replica);
         drop(state);
-        self.freezes.forget(replica);
+        self.volumes.freezes.forget(replica);
         if volumes != Volumes::Kept {
-            self.provisional.held.lock().remove(&replica);
+            self.volumes.provisional.held.lock().remove(&replica);
         }
         if let Some(address) = address {
-            self.names.remove_caller(address);
+            self.networking.names.remove_caller(address);
         }
         Ok(())
     }

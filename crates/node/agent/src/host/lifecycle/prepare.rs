@@ -67,7 +67,7 @@ impl Host {
         address: Option<Ipv4Addr>,
     ) -> Result<Arc<Sandbox>, Failure> {
         let (replica, assignment) = (assignment.replica, &*host_network::with_host_name(assignment));
-        self.await_folder_disks(assignment)?;
+        self.volumes.await_folder_disks(assignment)?;
         self.guard_host_paths(assignment)?;
         let mut images = HashMap::new();
         for container in assignment.template.containers() {
@@ -94,10 +94,10 @@ impl Host {
         if assignment.template.host_network {
             self.connect_host_network(&sandbox, assignment)?;
         }
-        self.names.add_caller(address, assignment);
+        self.networking.names.add_caller(address, assignment);
         self.make_log_dir(assignment)?;
         let files = self.write_etc(assignment, address, &users)?;
-        self.create_folder_copies(assignment)?;
+        self.volumes.create_folder_copies(assignment)?;
         let image_of = |name: &_| images.get(name).map(|(image, user)| (image, (user.uid, user.gid)));
         let mut notes = self.create_volumes(assignment, Moment::Preparation, image_of)?;
         let shared = Shared { assignment, users: &users, files: &files, network_namespace: &sandbox.netns };
@@ -134,7 +134,7 @@ impl Host {
         let mut values = self.container_values(assignment, container, (&image, &user), users)?;
         let _mounted_images = self.mounted_images(container, &mut values)?;
         let sources = values.mounts.clone().into_iter().collect();
-        self.container_volumes(assignment, container, &mut values)?;
+        self.volumes.container_volumes(assignment, container, &mut values)?;
         let mut spec = compile::compile(&compile::Source {
             assignment,
             container,

@@ -114,7 +114,7 @@ impl Host {
     ) -> Result<Vec<CopyLock<'_>>, ActionError> {
         let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
         let notes = self.create_volumes(assignment, Moment::Start, image_of)?;
-        let copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
+        let copies = self.volumes.lock_for_start(assignment).map_err(|error| node_error(&error))?;
         if let Some(restriction) = &assignment.restriction {
             self.restrict(assignment.replica, Some(restriction))?;
             sandbox.check_users(Some(restriction))?;
@@ -138,7 +138,7 @@ impl Host {
         }
         self.fill_volume_folders(assignment, sandbox)?;
         self.give_volumes(assignment, sandbox)?;
-        self.await_folder_disks(assignment)?;
+        self.volumes.await_folder_disks(assignment)?;
         // Repeated before each start, because a symbolic link may have changed.
         granted_folders::check(&assignment.template, assignment.restriction.as_deref())
             .map_err(|error| classify(&error))?;
@@ -146,7 +146,7 @@ impl Host {
         self.guard_exclusive_folders(assignment).map_err(|error| classify(&error))?;
         host_paths::create(assignment, |container| Some(sandbox.containers.get(container)?.ids()))
             .map_err(|error| classify(&error))?;
-        self.create_folder_copies(assignment)?;
+        self.volumes.create_folder_copies(assignment)?;
         // Repeated before each start, because a crash of the host can leave empty files.
         self.write_etc(assignment, address, &sandbox.users).map_err(|error| node_error(&error))?;
         Ok(())

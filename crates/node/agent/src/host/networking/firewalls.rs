@@ -11,6 +11,7 @@ use network::BlockingChain;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
+use super::Networking;
 use crate::host::Host;
 
 /// The pause after a failed attempt to open a chain.
@@ -33,7 +34,7 @@ pub(crate) async fn keep_open(host: Host) {
             }
             Err(error) => tracing::error!(%error, "cannot check the other firewalls of this host"),
         }
-        let _ = timeout(CHECK_INTERVAL, host.firewalls.new_ports.notified()).await;
+        let _ = timeout(CHECK_INTERVAL, host.networking.firewalls.new_ports.notified()).await;
     }
 }
 
@@ -54,7 +55,7 @@ impl BlockingFirewall {
 
 /// The result of the last check.
 #[derive(Debug, Default)]
-pub(in crate::host) struct Firewalls {
+pub(super) struct Firewalls {
     state: Mutex<ChainState>,
     new_ports: Notify,
 }
@@ -67,7 +68,7 @@ struct ChainState {
     proxy_ports: Option<BTreeSet<u16>>,
 }
 
-impl Host {
+impl Networking {
     /// Opens other firewalls for exactly these ports of the proxy, soon. Does not block.
     pub(crate) fn set_proxy_ports(&self, ports: BTreeSet<u16>) {
         if self.firewalls.state.lock().proxy_ports.replace(ports.clone()) != Some(ports) {
@@ -78,12 +79,14 @@ impl Host {
     pub(crate) fn proxy_ports(&self) -> BTreeSet<u16> {
         self.firewalls.state.lock().proxy_ports.clone().unwrap_or_default()
     }
+}
 
+impl Host {
     /// The proxy's ports count only if the agent may open them: an administrator's own rules for them take too many forms
     /// to be recognized.
     fn find_blocking(&self) -> Result<Vec<BlockingChain>, network::Error> {
         let mut blocking = self.network.blocking_chains()?;
-        let ports = self.firewalls.state.lock().proxy_ports.clone();
+        let ports = self.networking.firewalls.state.lock().proxy_ports.clone();
         if let Some(ports) = ports.filter(|_| self.config.open_firewalls) {
             blocking.extend(self.network.select_proxy_ports(&ports)?);
         }
@@ -95,7 +98,7 @@ impl Host {
     fn open_firewalls(&self) -> Result<(), network::Error> {
         let blocking = self.find_blocking()?;
         let is_due = {
-            let mut state = self.firewalls.state.lock();
+            let mut state = self.networking.firewalls.state.lock();
             let is_news = blocking != state.blocking;
             let is_due = is_news || state.tried_at.is_none_or(|at| at.elapsed() >= OPEN_RETRY_INTERVAL);
             state.blocking.clone_from(&blocking);
@@ -106,7 +109,7 @@ impl Host {
         }
         blocking.iter().for_each(|found| self.open_chain(found));
         let blocking = self.find_blocking()?;
-        let mut state = self.firewalls.state.lock();
+        let mut state = self.networking.firewalls.state.lock();
         (state.blocking, state.tried_at) = (blocking, Some(Instant::now()));
         Ok(())
     }
@@ -131,7 +134,7 @@ impl Host {
 
     /// Returns the chains that still drop packets.
     pub(crate) fn blocking_chains(&self) -> Vec<BlockingFirewall> {
-        let state = self.firewalls.state.lock();
+        let state = self.networking.firewalls.state.lock();
         let blocking = |found: &BlockingChain| BlockingFirewall {
             name: found.to_string(),
             refuses: found.refuses(),

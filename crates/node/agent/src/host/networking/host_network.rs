@@ -14,7 +14,7 @@ use crate::host::{Host, error::Failure, make_dir};
 
 /// The routes of the host to virtual addresses.
 #[derive(Debug, Default)]
-pub(in crate::host) struct ServiceRoutes {
+pub(super) struct ServiceRoutes {
     /// The addresses of the current services. `None` until the first publication.
     listed: Option<BTreeSet<Ipv4Addr>>,
     /// The addresses that have a route. `None` if that is unknown.
@@ -49,7 +49,7 @@ impl Host {
     }
 
     fn change_routes(&self, change: impl FnOnce(&mut ServiceRoutes)) -> Result<(), network::Error> {
-        let mut routes = self.service_routes.lock();
+        let mut routes = self.networking.service_routes.lock();
         change(&mut routes);
         let is_needed = fs::read_dir(self.host_network_marks()).is_ok_and(|mut marks| marks.next().is_some());
         let wanted = if is_needed { routes.listed.clone() } else { Some(BTreeSet::new()) };
@@ -70,7 +70,7 @@ impl Host {
     /// Returns the addresses at which probes look for the program of a replica with this address.
     pub(crate) fn probed_addresses(&self, replica: ReplicaId, address: Ipv4Addr) -> Vec<Ipv4Addr> {
         match self.sandbox(replica).is_some_and(|sandbox| sandbox.template.host_network) {
-            true => vec![Ipv4Addr::LOCALHOST, self.address()],
+            true => vec![Ipv4Addr::LOCALHOST, self.networking.address()],
             false => vec![address],
         }
     }

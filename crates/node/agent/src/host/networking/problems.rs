@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
 
+use super::Networking;
 use crate::host::Host;
 
 const ETHERNET_MTU: u32 = 1_500;
@@ -51,9 +52,10 @@ impl Host {
         let unreachable =
             self.network.unreachable_peers().into_iter().map(|peer| (ProblemKind::Addresses, peer));
         let mut network_problems: Vec<_> = firewalls.chain(unreachable).collect();
-        network_problems
-            .extend(self.paths.lock().broken.iter().map(|reason| (ProblemKind::Path, reason.clone())));
-        let losing = self.packet_loss.lock();
+        network_problems.extend(
+            self.networking.paths.lock().broken.iter().map(|reason| (ProblemKind::Path, reason.clone())),
+        );
+        let losing = self.networking.packet_loss.lock();
         if !losing.is_empty() {
             let reason = format!(
                 "packets of {} bytes do not reach {}, and smaller ones do: a network between the hosts has a smaller \
@@ -77,7 +79,9 @@ impl Host {
     pub(crate) fn packet_bytes(&self) -> u32 {
         self.network.mtu().unwrap_or(ETHERNET_MTU)
     }
+}
 
+impl Networking {
     pub(crate) fn set_packet_loss(&self, hosts: Vec<String>) {
         *self.packet_loss.lock() = hosts;
     }

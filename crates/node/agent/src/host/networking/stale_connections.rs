@@ -12,11 +12,12 @@ use agent_core::{Published, ServiceEndpoints};
 use model::{ServiceKey, Subnet};
 use network::Abandon;
 
+use super::Networking;
 use crate::host::Host;
 
 /// The replicas of the last publication that matter here.
 #[derive(Debug, Default)]
-pub(in crate::host) struct Watched {
+pub(super) struct Watched {
     demoted: BTreeSet<Ipv4Addr>,
     /// The backends on unreachable hosts, each with its published port, or `None` for a virtual address.
     silent: BTreeSet<(Ipv4Addr, Option<u16>)>,
@@ -30,7 +31,7 @@ impl Host {
         ports: &[Published],
         services: &BTreeMap<ServiceKey, ServiceEndpoints>,
     ) -> Result<(), network::Error> {
-        let mut watched = self.watched_backends.lock();
+        let mut watched = self.networking.watched_backends.lock();
         let demoted = BTreeSet::from_iter(services.values().flat_map(|it| &it.demoted).copied());
         if !demoted.is_subset(&watched.demoted) {
             let count = self.network.reset_balanced(&demoted)?;
@@ -38,7 +39,7 @@ impl Host {
         }
         watched.demoted = demoted;
 
-        let subnets = self.unreachable_subnets();
+        let subnets = self.networking.unreachable_subnets();
         let subnet_of = |address: Ipv4Addr| subnets.iter().copied().find(|subnet| subnet.contains(address));
         let of_ports =
             ports.iter().flat_map(|port| port.backends.iter().map(|it| (*it.ip(), Some(port.port))));
@@ -53,7 +54,9 @@ impl Host {
         watched.silent = silent;
         Ok(())
     }
+}
 
+impl Networking {
     fn unreachable_subnets(&self) -> Vec<Subnet> {
         let nodes = self.paths.lock().avoided.clone();
         let peers = self.peers.lock();

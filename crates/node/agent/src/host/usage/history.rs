@@ -90,8 +90,8 @@ impl Host {
         traffic: BTreeMap<Key, Traffic>,
     ) -> Result<BTreeMap<Key, Usage>, Panicked> {
         let measured = self.clone();
-        let recorded = self.history.with_store(move |store| {
-            let mut samples = measured.history.containers.measure(&measured.runtime, elapsed_ms);
+        let recorded = self.usage.history.with_store(move |store| {
+            let mut samples = measured.usage.history.containers.measure(&measured.runtime, elapsed_ms);
             let of_services =
                 samples.iter().filter_map(|(key, sample)| Some((*key, sample.usage?))).collect();
             samples.entry(HOST).or_default().usage = usage;

@@ -1,6 +1,6 @@
 //! The resources and properties of this host that the node reports.
 
-use std::{fs, net::Ipv4Addr};
+use std::fs;
 
 use model::{Bytes, HostFacts, HostFeature, MilliCpu, NodeId, NodeInfo, Subnet};
 
@@ -27,13 +27,10 @@ pub(crate) fn node_info(config: &Config, id: NodeId, subnet: Option<Subnet>) -> 
 }
 
 impl crate::host::Host {
-    pub(crate) fn address(&self) -> Ipv4Addr {
-        self.addresses.borrow().main
-    }
-
     /// Returns the facts except the certificate.
     pub(crate) fn facts(&self) -> HostFacts {
-        let runtime::Abilities { containers, memory_limits, cpu_limits, process_limits } = self.abilities;
+        let runtime::Abilities { containers, memory_limits, cpu_limits, process_limits } =
+            self.usage.abilities;
         let features = [
             (HostFeature::Containers, containers),
             (HostFeature::MemoryLimits, memory_limits),
@@ -42,7 +39,11 @@ impl crate::host::Host {
             (HostFeature::UserNamespaces, !self.users.lacks_support()),
         ];
         let lacking = features.into_iter().filter(|(_, has)| !has).map(|(feature, _)| feature).collect();
-        HostFacts { other_addresses: self.addresses.borrow().others.clone(), certificate_end: None, lacking }
+        HostFacts {
+            other_addresses: self.networking.addresses.borrow().others.clone(),
+            certificate_end: None,
+            lacking,
+        }
     }
 }
 

@@ -28,7 +28,7 @@ impl Access {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::host) struct CopyLocks {
+pub(super) struct CopyLocks {
     /// Only the copies that somebody holds.
     copies: Mutex<HashMap<CopyId, Holders>>,
     released: Condvar,

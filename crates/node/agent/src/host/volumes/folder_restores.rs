@@ -13,17 +13,17 @@ use std::{
 use model::{CopyId, CopyKind, IdSource, VolumeKey};
 use volumes::{Error, FolderCopy, LocalVolume};
 
-use super::{copy_locks::Access, copy_name, volume_owners::first_owner};
+use super::{HostVolumes, copy_locks::Access, copy_name, volume_owners::first_owner};
 use crate::host::Host;
 
 /// The time for which a reader waits for the leader's order and for the end of the writers, and its interval.
 const PATIENCE: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(200);
 
-impl Host {
+impl HostVolumes {
     /// Returns a copy of a host folder whose files are not in that folder.
     pub(super) fn unfilled_copy(&self, key: &VolumeKey, id: CopyId) -> Result<Option<FolderCopy>, Error> {
-        let copy = FolderCopy(self.volumes.path(&copy_name(key, id)?));
+        let copy = FolderCopy(self.store.path(&copy_name(key, id)?));
         Ok((id.is_host_folder() && !copy.is_in_folder()?).then_some(copy))
     }
 
@@ -32,14 +32,16 @@ impl Host {
         let complete = self.list_copies()?.into_iter().filter(|copy| !copy.is_partial);
         let own = complete.filter_map(|copy| {
             let (volume, id) = VolumeKey::of_directory(copy.name.as_str())?;
-            (volume == *key && id.is_host_folder()).then(|| (id, FolderCopy(self.volumes.path(&copy.name))))
+            (volume == *key && id.is_host_folder()).then(|| (id, FolderCopy(self.store.path(&copy.name))))
         });
         Ok(own.collect())
     }
+}
 
+impl Host {
     /// Returns the directory that gets the restored files.
     pub(super) fn begin_folder_restore(&self, key: &VolumeKey, new: &FolderCopy) -> Result<PathBuf, Error> {
-        let Some((_, present)) = self.folder_copies(key)?.pop() else {
+        let Some((_, present)) = self.volumes.folder_copies(key)?.pop() else {
             return Err(refusal(
                 &new.0,
                 io::Error::other("no replica has used the folder yet; deploy first"),
@@ -58,15 +60,15 @@ impl Host {
 
     /// Puts the files of a current copy into its folder, unless they are there.
     pub(crate) fn fill_host_folder(&self, key: &VolumeKey, id: CopyId) -> Result<(), Error> {
-        let Some(copy) = self.unfilled_copy(key, id)? else { return Ok(()) };
-        let (ids, all): (Vec<_>, Vec<_>) = self.folder_copies(key)?.into_iter().unzip();
+        let Some(copy) = self.volumes.unfilled_copy(key, id)? else { return Ok(()) };
+        let (ids, all): (Vec<_>, Vec<_>) = self.volumes.folder_copies(key)?.into_iter().unzip();
         let _locks = ids
             .iter()
-            .map(|id| self.lock_copy(key, *id, Access::Exclusive))
+            .map(|id| self.volumes.lock_copy(key, *id, Access::Exclusive))
             .collect::<Result<Vec<_>, _>>()?;
         let path = copy.folder()?;
-        let order = self.volume_orders.borrow().current.get(key).copied();
-        let order = order.filter(|order| order.id == id && !self.volume_inventory.is_outdated(key, *order));
+        let order = self.volumes.orders.borrow().current.get(key).copied();
+        let order = order.filter(|order| order.id == id && !self.volumes.inventory.is_outdated(key, *order));
         let Some(order) = order.filter(|_| ids.contains(&id)) else { return Err(Error::Unfilled { path }) };
         let is_nested = |source: PathBuf| source.starts_with(&path) || path.starts_with(&source);
         let writers = self
@@ -79,11 +81,11 @@ impl Host {
         // The cluster does not know this copy, so it stays until a user decides. Each attempt chooses the same id.
         let spare = CopyId::new(CopyKind::HostFolder, IdSource::new(id.0 ^ order.generation.0).next_u64());
         copy.fill_folder(&all, || {
-            let created = self.volumes.create_with(&copy_name(key, spare)?, |new| {
+            let created = self.volumes.store.create_with(&copy_name(key, spare)?, |new| {
                 FolderCopy(new.to_owned()).link_to(&path)?;
                 Ok(first_owner(None, (0, 0)))
             })?;
-            self.provisional.reporter.notify_one();
+            self.volumes.provisional.reporter.notify_one();
             Ok(FolderCopy(created))
         })
     }
@@ -95,7 +97,7 @@ impl Host {
             match self.fill_host_folder(key, id) {
                 Ok(()) => {
                     // An empty mount point must not become the newest backup.
-                    let copy = FolderCopy(self.volumes.path(&copy_name(key, id)?));
+                    let copy = FolderCopy(self.volumes.store.path(&copy_name(key, id)?));
                     copy.check_disk(&copy.folder()?)?;
                     return copy.open();
                 }

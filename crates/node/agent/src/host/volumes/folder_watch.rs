@@ -13,6 +13,7 @@ use std::{
 use model::{CopyId, FolderDisk, HostFolder, Mount, ServiceKey, VolumeKey};
 use volumes::{Error, FolderCopy};
 
+use super::HostVolumes;
 use crate::host::{Host, Sandbox, usage::folder_disk};
 
 const PAUSE: Duration = Duration::from_secs(10);
@@ -23,35 +24,20 @@ impl Host {
         let mut seen_before = BTreeMap::new();
         loop {
             let looked = self.blocking(|host| {
-                let current = host.volume_orders.borrow().current.clone();
+                let current = host.volumes.orders.borrow().current.clone();
                 let ids = BTreeMap::from_iter(current.into_iter().map(|(key, copy)| (key, copy.id)));
-                (host.absent_disks(&ids), host.second_writers(&ids), host.troubled_disks())
+                (host.volumes.absent_disks(&ids), host.second_writers(&ids), host.troubled_disks())
             });
             let (mut problems, writers, disks) = looked.await.unwrap_or_default();
             // A container of wharf that is just starting can look foreign.
             problems.extend(writers.clone().into_iter().filter(|(id, _)| seen_before.contains_key(id)));
             seen_before = writers;
-            if self.volume_inventory.set_folder_problems(problems) {
-                self.provisional.reporter.notify_one();
+            if self.volumes.inventory.set_folder_problems(problems) {
+                self.volumes.provisional.reporter.notify_one();
             }
             self.symptoms.lock().folder_disks = disks;
             tokio::time::sleep(PAUSE).await;
         }
-    }
-
-    fn absent_disks(&self, ids: &BTreeMap<VolumeKey, CopyId>) -> BTreeMap<CopyId, String> {
-        let absent = ids.iter().filter(|(_, id)| id.is_host_folder()).filter_map(|(key, id)| {
-            let copy = FolderCopy(self.volumes.path(&super::copy_name(key, *id).ok()?));
-            let folder = copy.folder().ok()?;
-            // Replicas that an earlier version has started run until the boot that this record is for.
-            let checked =
-                if copy.disk().is_some() { copy.check_disk(&folder) } else { copy.note_disk(&folder) };
-            checked
-                .err()
-                .filter(|error| matches!(error, Error::DiskAbsent { .. }))
-                .map(|it| (*id, it.to_string()))
-        });
-        absent.collect()
     }
 
     /// Finds the containers of other engines whose mounts would refuse the start of a running replica.

@@ -62,7 +62,7 @@ impl Frozen<'_> {
 impl Host {
     /// Pauses containers or lets them continue, after the freeze of a backup has ended.
     pub(crate) fn set_paused(&self, containers: &[ContainerId], is_paused: bool) -> Result<(), FreezeError> {
-        let _turn = self.freezes.turn.lock();
+        let _turn = self.volumes.freezes.turn.lock();
         containers
             .iter()
             .filter_map(|id| runtime_id(id).ok())
@@ -78,13 +78,13 @@ impl Host {
     ) -> Result<Frozen<'a>, E> {
         let deadline = Instant::now() + MAX_FREEZE;
         let lock = |(key, id): &(VolumeKey, CopyId)| loop {
-            match self.lock_exclusively(key, *id) {
+            match self.volumes.lock_exclusively(key, *id) {
                 Err(volumes::Error::Busy { .. }) if Instant::now() < deadline && !is_cancelled() => {}
                 locked => return locked,
             }
         };
         let no_starts = copies.iter().map(lock).collect::<Result<_, _>>()?;
-        let turn = self.freezes.turn.lock();
+        let turn = self.volumes.freezes.turn.lock();
         let mut containers = Vec::new();
         for (_, id) in copies {
             containers.extend(self.containers_with(*id).map_err(FreezeError::from)?);
@@ -92,7 +92,7 @@ impl Host {
         containers.sort();
         containers.dedup();
         let replicas = containers.iter().filter_map(|id| id.as_str().parse::<ContainerId>().ok());
-        let announcement = self.freezes.announce(replicas.map(|id| id.replica).collect());
+        let announcement = self.volumes.freezes.announce(replicas.map(|id| id.replica).collect());
         Ok(Frozen {
             freeze: self.runtime.freeze(&containers, MAX_FREEZE)?,
             _announcement: announcement,

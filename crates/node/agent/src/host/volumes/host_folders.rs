@@ -11,10 +11,10 @@ use std::{
 use model::{Assignment, CopyId, Mount};
 use volumes::FolderCopy;
 
-use super::volume_owners::first_owner;
-use crate::host::{Host, error::Failure, paths::granted_folders::Confined};
+use super::{HostVolumes, volume_owners::first_owner};
+use crate::host::{error::Failure, paths::granted_folders::Confined};
 
-impl Host {
+impl HostVolumes {
     /// Creates or updates the copies for the pinned paths of a replica, which the guard has checked.
     pub(in crate::host) fn create_folder_copies(&self, assignment: &Assignment) -> Result<(), Failure> {
         for mount in assignment.template.mounts() {
@@ -31,7 +31,7 @@ impl Host {
             let trusted = Confined::of(assignment.restriction.as_deref(), path).map_or(path, |it| it.top);
             let resolved = trusted.canonicalize().unwrap_or_else(|_| trusted.to_owned());
             let resolved: PathBuf = resolved.iter().chain(path.iter().skip(trusted.iter().count())).collect();
-            let created = self.volumes.create_with(&self.copy_of(assignment, folder.volume)?, |new| {
+            let created = self.store.create_with(&self.copy_of(assignment, folder.volume)?, |new| {
                 FolderCopy(new.to_owned()).link_to(&resolved)?;
                 Ok(first_owner(None, (0, 0)))
             })?;
@@ -49,8 +49,8 @@ impl Host {
     pub(in crate::host) fn await_folder_disks(&self, assignment: &Assignment) -> Result<(), Failure> {
         for folder in assignment.template.host_folders() {
             let name = self.copy_of(assignment, folder.volume)?;
-            if self.volumes.exists(&name)? {
-                FolderCopy(self.volumes.path(&name)).check_disk(folder.path.as_ref())?;
+            if self.store.exists(&name)? {
+                FolderCopy(self.store.path(&name)).check_disk(folder.path.as_ref())?;
             }
         }
         Ok(())
@@ -60,7 +60,7 @@ impl Host {
     pub(crate) fn folder_of(&self, id: CopyId) -> Option<PathBuf> {
         let (all, end) = (id.is_host_folder().then(|| self.list_copies())?.ok()?, format!(".{id}"));
         let copy = all.iter().find(|copy| copy.name.as_str().ends_with(&end))?;
-        FolderCopy(self.volumes.path(&copy.name)).folder().ok()
+        FolderCopy(self.store.path(&copy.name)).folder().ok()
     }
 }
 

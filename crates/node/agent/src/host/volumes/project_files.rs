@@ -10,6 +10,7 @@ use image::Prepared;
 use model::{Assignment, ContainerSpec, CopyId, Mount, Name, VolumeKey};
 use volumes::{Checkout, ProjectFiles, Skipped};
 
+use super::HostVolumes;
 use crate::{
     compile::ContainerValues,
     host::{Host, Sandbox, error::Failure},
@@ -76,8 +77,10 @@ impl Host {
                     checkout,
                     is_for_data: mount.on_write_volume().is_none(),
                 };
-                let skipped =
-                    self.volumes.copy_project_files(&self.copy_of(assignment, name)?, project_files);
+                let skipped = self
+                    .volumes
+                    .store
+                    .copy_project_files(&self.volumes.copy_of(assignment, name)?, project_files);
                 let skipped = skipped.map_err(|source| failure(container, target, source))?;
                 let volume = format!("{}/{name}", assignment.service.namespace);
                 notes.extend(describe(&skipped, &volume, project_files.path, target));
@@ -85,7 +88,9 @@ impl Host {
         }
         Ok(notes)
     }
+}
 
+impl HostVolumes {
     /// See [`volumes::VolumeStore::record_fetch`].
     pub(crate) fn record_fetch(
         &self,
@@ -95,13 +100,13 @@ impl Host {
         began: SystemTime,
     ) -> io::Result<()> {
         let name = super::copy_name(key, id).map_err(io::Error::other)?;
-        self.volumes.record_fetch(&name, Path::new(path), began)
+        self.store.record_fetch(&name, Path::new(path), began)
     }
 
     /// See [`volumes::VolumeStore::record_save`].
     pub(crate) fn record_save(&self, key: &VolumeKey, id: CopyId, path: &str) -> io::Result<()> {
         let name = super::copy_name(key, id).map_err(io::Error::other)?;
-        self.volumes.record_save(&name, Path::new(path))
+        self.store.record_save(&name, Path::new(path))
     }
 }
 

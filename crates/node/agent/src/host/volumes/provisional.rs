@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use volumes::{CopyName, Error};
 
-use super::copy_locks::Access;
+use super::{HostVolumes, copy_locks::Access};
 use crate::host::Host;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Watch {
     pub(crate) waiting: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
-impl Host {
+impl HostVolumes {
     /// Protects the provisional copies of a replica until it is removed.
     pub(in crate::host) fn hold_provisional(&self, assignment: &Assignment) {
         if assignment.template.mounts().any(Mount::is_unwritten) {
@@ -39,11 +39,13 @@ impl Host {
                 .insert(assignment.replica, assignment.volumes.values().copied().collect());
         }
     }
+}
 
+impl Host {
     /// Checks the provisional copies of one replica, or all. Returns their number before that.
     pub(crate) fn check_provisional(&self, of: Option<ReplicaId>) -> Result<usize, Error> {
         let sandbox = of.and_then(|replica| self.sandbox(replica));
-        let all = self.volumes.provisional()?;
+        let all = self.volumes.store.provisional()?;
         for name in &all {
             let Some((_, id)) = VolumeKey::of_directory(name.as_str()) else { continue };
             if sandbox.as_ref().is_none_or(|sandbox| sandbox.copies.contains(&id))
@@ -58,19 +60,21 @@ impl Host {
     /// Reports a copy if it was written, and otherwise deletes it if no replica uses it.
     fn check_copy(&self, name: &CopyName, id: CopyId) -> Result<(), Error> {
         let is_unused = || {
-            !self.provisional.held.lock().values().flatten().any(|held| *held == id) && !self.uses_copy(id)
+            !self.volumes.provisional.held.lock().values().flatten().any(|held| *held == id)
+                && !self.uses_copy(id)
         };
-        let lock = is_unused().then(|| self.copy_locks.lock(id, Access::Delete, Duration::ZERO));
+        let lock = is_unused().then(|| self.volumes.copy_locks.lock(id, Access::Delete, Duration::ZERO));
         let deletion = lock.flatten().filter(|_| is_unused());
         let began = SystemTime::now();
         // The last search trusts no clock.
-        let checked_at = self.provisional.checked_at.lock().remove(&id).filter(|_| deletion.is_none());
-        if self.volumes.keep_if_written(name, checked_at)? {
-            self.provisional.reporter.notify_one();
+        let checked_at =
+            self.volumes.provisional.checked_at.lock().remove(&id).filter(|_| deletion.is_none());
+        if self.volumes.store.keep_if_written(name, checked_at)? {
+            self.volumes.provisional.reporter.notify_one();
         } else if deletion.is_some() {
-            self.volumes.remove(name)?;
+            self.volumes.store.remove(name)?;
         } else {
-            self.provisional.checked_at.lock().insert(id, began);
+            self.volumes.provisional.checked_at.lock().insert(id, began);
         }
         Ok(())
     }

@@ -58,17 +58,20 @@ impl Host {
         let named = owner.as_ref().map(|owner| self.resolve_user(container, image, owner)).transpose()?;
         let writer = if *read_only { (0, 0) } else { startable.ids() };
         let writer = named.map_or(writer, |user| (user.uid, user.gid));
-        let (copy, path) = (self.copy_of(assignment, name)?, sub_path.as_deref().unwrap_or_default());
-        let has_named_owner = *shared && Ownership::of(&self.volumes.path(&copy))?.is_some();
+        let (copy, path) = (self.volumes.copy_of(assignment, name)?, sub_path.as_deref().unwrap_or_default());
+        let has_named_owner = *shared && Ownership::of(&self.volumes.store.path(&copy))?.is_some();
         let prepare = || -> io::Result<()> {
             let (of_image, folder) = (image.directory_access(target)?, Path::new(path));
             let first = first_owner(of_image, writer);
             let copy_image = |new: &File| image.copy_directory(target, new);
             if !shared && !has_project_files {
-                return self.volumes.create_folder(&copy, folder, |new| copy_image(new).map(|()| first));
+                return self
+                    .volumes
+                    .store
+                    .create_folder(&copy, folder, |new| copy_image(new).map(|()| first));
             }
-            self.volumes.finish_filling(&copy)?;
-            self.volumes.create_folder(&copy, folder, |_| Ok(first_owner(None, (0, 0))))?;
+            self.volumes.store.finish_filling(&copy)?;
+            self.volumes.store.create_folder(&copy, folder, |_| Ok(first_owner(None, (0, 0))))?;
             // Content in a subfolder would keep the writer of the whole volume from filling it.
             let is_reader_of_part = *read_only && sub_path.is_some();
             let has_content = !has_project_files && !is_reader_of_part && image.has_content(target)?;
@@ -78,7 +81,7 @@ impl Host {
                 true => Claim::Strong(first),
                 false => Claim::Weak(first),
             };
-            self.volumes.fill_folder(&copy, folder, claim, has_content.then_some(copy_image))
+            self.volumes.store.fill_folder(&copy, folder, claim, has_content.then_some(copy_image))
         };
         prepare().map_err(|source| Failure::Folder {
             container: container.name.clone(),

@@ -75,7 +75,8 @@ impl Host {
         sandbox: &Sandbox,
     ) -> Result<(), Failure> {
         for (name, id) in &assignment.volumes {
-            let (path, is_shared) = (self.volume_path(assignment, name)?, assignment.template.shares(name));
+            let (path, is_shared) =
+                (self.volumes.volume_path(assignment, name)?, assignment.template.shares(name));
             if let Some(owner) = self.named_owner(&assignment.template, name, sandbox)? {
                 if !Ownership::is_given(&path, owner)? && (is_shared || !self.runs_with_copy(*id)) {
                     tracing::info!(volume = %path.display(), uid = owner.0, gid = owner.1, "changing the owner of a volume");

@@ -64,7 +64,7 @@ impl Backup<'_> {
 
     /// Returns a copy with the files of one moment.
     fn snapshot(&self, directory: &LocalVolume) -> Result<Temporary, Error> {
-        let snapshot = self.host.create_temporary_copy()?;
+        let snapshot = self.host.volumes.create_temporary_copy()?;
         let copying = Copying::temporary(&snapshot)?;
         let copies = &[(self.key.clone(), self.id)];
         volumes::capture(&mut Snapshot { backup: self, copies, directory, copying, frozen: None })?;
