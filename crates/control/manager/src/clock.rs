@@ -20,7 +20,7 @@
 use model::{Millis, Timestamp};
 use store::{Command, VolumeChange};
 
-use crate::{Codec, Manager, proposals::Origin};
+use crate::{Codec, Manager, log::proposals::Origin};
 
 /// The smallest difference from the wall clock that is corrected; people do not notice less.
 pub(crate) const MIN_CORRECTION: Millis = Millis(1_000);

@@ -10,97 +10,61 @@
 //! - Agents receive only committed assignments.
 //! - Followers have no sessions, no observations and no plans.
 //!
-//! Start reading at [`event`], then [`Manager::step`]. After that: `requests` and `admission` (requests of users), `proposals`
-//! (commands on their way through the log), `leader` (the reconcile loop), `sessions`, `directory` and
-//! `endpoint_draining` (messages to agents), `membership` (the servers of the cluster) and `view` (the state that
-//! readers see).
+//! Start reading at [`event`], then [`Manager::step`]. A change passes through `requests` (from users to commands), `log`
+//! (from commands to the state), `leader` (the reconcile loop) and `sessions` (messages to and from agents). `volumes`
+//! follows the data on the nodes, `forecasts` predicts the effect of changes, and `membership` manages the servers.
 
-pub mod codec;
 pub mod event;
-pub mod upkeep;
-mod view;
-
-mod admission;
-mod applies;
-pub mod drain;
-mod forecast;
-mod grants;
-mod handovers;
-pub mod host_loss;
-mod image_ports;
-mod images;
-mod instructions;
-pub mod limits;
-mod namespaces;
-mod recovery_order;
-mod releases;
 mod requests;
-mod routes;
-mod running;
-mod runs;
-mod scripts;
-mod stages;
-mod value_sets;
-mod value_warnings;
 
 mod log;
-mod proposals;
-mod reads;
 
-pub mod clock;
-mod container_limits;
 mod leader;
-mod lost_data;
-mod nodes;
-mod placement;
-mod primary;
-mod rebalance;
-mod refusals;
-mod spreading;
-mod timers;
-mod versioned;
-
-mod directory;
-mod endpoint_draining;
-mod gaps;
-mod impaired;
 mod sessions;
-mod virtual_addresses;
 mod volumes;
 
-mod backup_ages;
-mod failover;
+mod forecasts;
 mod membership;
-mod peers;
 
-pub mod force_new_cluster;
+pub mod clock;
 
 use std::collections::BTreeSet;
 
 use consensus::{Consensus, MemberId, Recovered, Status};
+use log::{proposals, reads, versioned::Versioned};
 use model::{FeatureLevel, IdSource, Millis, Name, Timestamp};
+use sessions::directory;
 use store::{Observations, State};
 
-pub use admission::{DependencyError, check_lost, check_restore, others_in_group};
 pub use clock::ClockMapping;
-pub use codec::{Codec, CodecError};
 pub use event::{
     Applied, AppliedNamespace, AppliedService, AppliedValueSet, DataError, Effect, Event, Hello, ImageError,
     NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, UndoOptions, ValueError,
     VolumeError, VolumeRequest,
 };
-use versioned::Versioned;
-
-pub use grants::{GrantCheck, GrantError};
-pub use instructions::InstructionError;
-pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
-pub use rebalance::{RebalanceRequest, ReplicaMove};
-pub use runs::{RunError, RunRequest};
+pub use forecasts::{drain, host_loss};
+pub use leader::{
+    rebalance::{RebalanceRequest, ReplicaMove},
+    upkeep,
+};
+pub use log::{
+    codec::{self, Codec, CodecError},
+    view::View,
+};
+pub use membership::{
+    MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew, force_new_cluster,
+};
+pub use requests::{
+    admission::{DependencyError, check_lost, check_restore, others_in_group},
+    grants::{GrantCheck, GrantError},
+    instructions::InstructionError,
+    limits,
+    runs::{RunError, RunRequest},
+    stages::StageError,
+    value_warnings::ValueWarning,
+};
 pub use scheduler::{Unfit, Volumes};
 pub use sessions::admission::{AdmissionError, check_name_is_free};
-pub use stages::StageError;
-pub use value_warnings::ValueWarning;
-pub use view::View;
 pub use volumes::explain_conflict;
 
 /// The longest delay of a write that only records the progress of a rollout. Long compared with a write to the disk,
@@ -166,7 +130,7 @@ pub struct Manager<C> {
     ids: IdSource,
     effects: Vec<Effect>,
     /// Identifies the last published view; `None` before the first.
-    published: Option<view::Published>,
+    published: Option<log::view::Published>,
     /// Set once this server cannot go on: the reason.
     fatal: Option<String>,
 }

@@ -2,7 +2,7 @@
 //!
 //! A new route can take requests that another service of its namespace has answered until now. That service keeps them
 //! until the rollout of its successor has succeeded, and under the guards of both. The leader plans handovers with each
-//! request (`manager/src/handovers.rs`), and the state ends them (`store/src/handovers.rs`).
+//! request (`manager/src/requests/applies/handovers.rs`), and the state ends them (`store/src/handovers.rs`).
 
 use crate::{
     AllowRule, ForwardAuth, Generation, Port, Rewrite, RewriteKind, Route, ServiceKey,

@@ -1,6 +1,6 @@
 //! A release: one deploy of a project, or of the manifests of one apply.
 //!
-//! A [`Release`] is stored before its changes, and the leader brings it to its end (`manager/src/releases`). Changes by
+//! A [`Release`] is stored before its changes, and the leader brings it to its end (`manager/src/requests/releases`). Changes by
 //! hand have such a record too, which is over from the start. Together they are the history, and `history` says which
 //! of its entries an undo can take back.
 

@@ -1,4 +1,4 @@
-//! Compares services with the grants of their namespace. `manager::grants` checks the requests of the role `ci`.
+//! Compares services with the grants of their namespace. `manager::requests::grants` checks the requests of the role `ci`.
 
 use std::sync::Arc;
 

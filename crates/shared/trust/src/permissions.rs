@@ -3,7 +3,7 @@
 //! A permission is requested for one namespace or for the whole cluster ([`RequestScope`]). There are no deny rules:
 //! requests are denied unless the table allows them. The error names the missing permission and how to get it.
 //!
-//! The role `ci` has its permissions only within the grants of a namespace, which `manager::grants` checks. In
+//! The role `ci` has its permissions only within the grants of a namespace, which `manager::requests::grants` checks. In
 //! [`DASHBOARD_NAMESPACE`], everything but reading needs an admin of the whole cluster.
 //!
 //! Hosts are not part of this table. They authenticate with certificates ([`crate::identity`]).

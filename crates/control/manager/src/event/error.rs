@@ -54,7 +54,7 @@ pub enum RequestError {
         away: Vec<String>,
     },
     #[error("{}", list(.0))]
-    Limits(Vec<crate::limits::LimitError>),
+    Limits(Vec<crate::requests::limits::LimitError>),
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error(transparent)]

@@ -8,8 +8,11 @@ use model::{
 use store::Command;
 
 use crate::{
-    Codec, Manager, Report, SessionId, clock::AgentClock, container_limits, images::normalized, lost_data,
-    proposals::Origin,
+    Codec, Manager, Report, SessionId,
+    clock::AgentClock,
+    log::proposals::Origin,
+    requests::applies::images::normalized,
+    sessions::{container_limits, lost_data},
 };
 
 /// From this level on, agents also report images without a name, such as those of earlier revisions.

@@ -10,7 +10,7 @@ use model::{
 };
 use store::{BackupChange, Command, NodeChange, Step, VolumeChange};
 
-use crate::{Codec, Manager, proposals::Origin, requests::progress};
+use crate::{Codec, Manager, log::proposals::Origin, requests::progress};
 
 /// The time after which writers return to a node that was to reboot and still answers. Its command may have been killed.
 const REBOOT_WITHIN: Millis = Millis::from_secs(600);

@@ -1,9 +1,10 @@
 //! Decides whether this node serves clients worse than the others, so that it fails the health checks of balancers.
 //!
 //! The evidence are pings and not requests, so a node recovers without traffic. A node that misses no service always
-//! passes. Otherwise the leader compares it with the others (`manager/src/impaired.rs`). Without a leader, it cannot tell
-//! lost hosts from its own isolation. It assumes isolation if more hosts are silent than remain. If both numbers are
-//! equal, it fails only if each of its sites misses a service, because it may be the last host of the others.
+//! passes. Otherwise the leader compares it with the others (`manager/src/sessions/directory/impaired.rs`). Without a
+//! leader, it cannot tell lost hosts from its own isolation. It assumes isolation if more hosts are silent than remain.
+//! If both numbers are equal, it fails only if each of its sites misses a service, because it may be the last host of the
+//! others.
 
 use std::{
     cmp::Ordering,

@@ -1,7 +1,7 @@
 //! The age of the backups that a failover needs. It grows only while something could write to the volume.
 //!
 //! Nothing can write without a replica that has the volume writable, while its disk has failed, and while its host is off.
-//! In doubt, time counts. `manager/src/backup_ages.rs` writes the contacts with nodes and their boots into the log.
+//! In doubt, time counts. `manager/src/volumes/backup_ages.rs` writes the contacts with nodes and their boots into the log.
 
 use std::{ops::Range, sync::Arc};
 

@@ -10,8 +10,10 @@ use store::{Command, PutValueSet, State};
 
 use crate::{
     RequestError,
-    requests::ObjectChange,
-    value_sets::{DeclaredSets, Scope},
+    requests::{
+        ObjectChange,
+        value_sets::{DeclaredSets, Scope},
+    },
 };
 
 /// One service on its way back to the revision `earlier`.

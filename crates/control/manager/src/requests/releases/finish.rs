@@ -17,9 +17,9 @@ use super::{
     verdict::{Needs, Verdict, failure},
 };
 use crate::{
-    Codec, Manager, RequestError, handovers,
-    proposals::Origin,
-    requests::{Change, progress},
+    Codec, Manager, RequestError,
+    log::proposals::Origin,
+    requests::{Change, applies::handovers, progress},
 };
 
 /// Since when each service of a release has been [`Verdict::Doubtful`].

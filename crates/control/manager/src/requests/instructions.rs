@@ -8,7 +8,7 @@ use model::{
 };
 use store::{Command, Step};
 
-use crate::{Codec, Manager, RequestError, proposals::Origin, requests};
+use crate::{Codec, Manager, RequestError, log::proposals::Origin, requests};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstructionError {

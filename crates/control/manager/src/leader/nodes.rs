@@ -11,7 +11,11 @@
 use model::{Millis, NodeId, Timestamp, UnreachableReason};
 use store::{Command, NodeChange};
 
-use crate::{Codec, Manager, NodeRequest, leader::RETRY_DELAY, proposals::Origin, timers::Timers};
+use crate::{
+    Codec, Manager, NodeRequest,
+    leader::{RETRY_DELAY, timers::Timers},
+    log::proposals::Origin,
+};
 
 /// The longest gap between two steps in normal operation, which takes many steps a second. A longer gap means that the
 /// process was stopped or starved.

@@ -1,4 +1,6 @@
 //! The inputs and outputs of a [`crate::Manager`]: every event that it handles, and every effect that it asks for.
+//!
+//! Start at [`Event`] and [`Effect`]. `request` lists the requests of users, and `error` their refusals.
 
 mod error;
 mod request;

@@ -12,7 +12,7 @@ use store::{Observations, State};
 
 use crate::{
     ClockMapping, Codec, Manager, MemberWaiting,
-    images::{IMAGE_NAMES, replicable_digests},
+    requests::applies::images::{IMAGE_NAMES, replicable_digests},
 };
 
 /// Everything that readers can see, at one moment.

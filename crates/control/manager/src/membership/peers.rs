@@ -8,9 +8,11 @@ use crate::{
     Codec, Effect, Manager, MemberError, MemberRequest, PeerMembership, RequestError, RequestId,
     clock::Clock,
     leader::Leader,
+    log::{
+        proposals::{Origin, Proposals},
+        reads::LeaderReply,
+    },
     membership::{Cluster, Membership, Output},
-    proposals::{Origin, Proposals},
-    reads::LeaderReply,
 };
 
 impl<C: Codec> Manager<C> {

@@ -1,5 +1,15 @@
 //! Converts the declared services of an apply to commands: resolves their images and values, and adds what the cluster
 //! contributes to their specs.
+//!
+//! Start at this file, then `images`. Each other module contributes one part of a spec or of its commands.
+
+pub(crate) mod images;
+
+pub(crate) mod failover;
+pub(crate) mod handovers;
+mod image_ports;
+pub(crate) mod running;
+mod scripts;
 
 use model::{
     Author, FeatureLevel, ImageRef, ReplicaTemplate, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
@@ -9,12 +19,13 @@ use store::{Apply, State};
 
 use crate::{
     Codec, ImageError, Manager, RequestError, ValueError,
-    images::{ImageResolver, platforms},
-    requests::next_nonce,
-    running, scripts,
-    value_sets::{DeclaredSets, Scope},
+    requests::{
+        next_nonce,
+        value_sets::{DeclaredSets, Scope},
+    },
     volumes::add_image_volumes,
 };
+use images::{ImageResolver, platforms};
 
 /// The obstacles of all services of one request.
 #[derive(Default)]

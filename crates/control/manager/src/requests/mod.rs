@@ -1,7 +1,25 @@
 //! Requests of users: converted to commands, admitted, proposed, and answered once the commands are applied.
 //!
 //! A request that writes nothing (a refusal, a dry run) is answered from the state once a quorum has confirmed that
-//! this server still leads: see `reads`.
+//! this server still leads: see `log::reads`.
+//!
+//! Start at [`Manager::request`]. `applies` converts declared services; `admission`, `grants` and `limits` check the
+//! result; `releases` follows a deploy to its end. Each other module handles one kind of request or object.
+
+pub(crate) mod applies;
+
+pub(crate) mod admission;
+pub(crate) mod grants;
+pub mod limits;
+pub(crate) mod releases;
+
+pub(crate) mod instructions;
+mod namespaces;
+pub(crate) mod routes;
+pub(crate) mod runs;
+pub(crate) mod stages;
+mod value_sets;
+pub(crate) mod value_warnings;
 
 use std::{
     cmp::Reverse,
@@ -17,14 +35,16 @@ use store::{Apply, Command, PushChange, Rejected, State, Step, TrustChange};
 
 use crate::{
     Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, ReplicaMove, Reply, Request,
-    RequestError, RequestId, RunError, VolumeError, applies, failover, handovers, limits,
-    namespaces::applied_namespace,
-    proposals::{Origin, PreparedCommand},
-    reads::LeaderReply,
-    releases::{Beginning, ByHand},
-    routes, running, value_warnings,
+    RequestError, RequestId, RunError, VolumeError,
+    log::{
+        proposals::{Origin, PreparedCommand},
+        reads::LeaderReply,
+    },
     volumes::Located,
 };
+use applies::{failover, handovers, running};
+use namespaces::applied_namespace;
+use releases::{Beginning, ByHand};
 
 /// The commands of a request, with the facts that its admission and its answer need.
 #[derive(Default)]

@@ -5,7 +5,7 @@
 //! leader reconciles both, one change at a time, and a new leader continues where the last one stopped.
 //!
 //! Inputs are requests, messages of peers and ticks, each with the facts about the [`Cluster`] at that moment. The
-//! manager executes the [`Output`]s in order (`peers.rs`). Nothing here touches the log, consensus or the network.
+//! manager executes the [`Output`]s in order (`peers`). The state machine never touches the log, consensus or the network.
 //!
 //! Invariants:
 //! - A server joins as a learner, and becomes a voter once its log is nearly complete.
@@ -19,16 +19,22 @@
 //! Start reading at [`Membership::tick`] and `reconfiguration`. `request` checks requests, `authorization` decides
 //! whose messages count, `removal_notice` tells removed servers to stop, `replacement` handles servers that lost their
 //! disk, and `feature_levels` decides when the cluster may use what newer builds support.
+//! `force_new_cluster` recovers from the loss of quorum.
+
+mod reconfiguration;
+mod request;
 
 mod authorization;
 mod error;
 mod feature_levels;
 mod reachability;
-mod reconfiguration;
 mod removal_notice;
 mod replacement;
-mod request;
 mod transfer;
+
+mod peers;
+
+pub mod force_new_cluster;
 
 use std::collections::{BTreeMap, BTreeSet};
 

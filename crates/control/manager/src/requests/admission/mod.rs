@@ -23,8 +23,14 @@ pub use self::{
     dependencies::DependencyError,
 };
 use crate::{
-    Codec, Manager, NodeRequest, Request, RequestError, VolumeRequest, failover, images::platforms, limits,
-    requests::Change, routes, value_sets::exceeded_limit, volumes::check_remaining,
+    Codec, Manager, NodeRequest, Request, RequestError, VolumeRequest,
+    requests::{
+        Change,
+        applies::{failover, images::platforms},
+        limits, routes,
+        value_sets::exceeded_limit,
+    },
+    volumes::check_remaining,
 };
 
 impl<C: Codec> Manager<C> {

@@ -1,18 +1,21 @@
-//! Volumes: takes the reports of nodes, and proposes the changes that the planner decides.
+//! Volumes: takes the reports of nodes, and proposes the changes that the planner decides. Start at
+//! [`Manager::volumes_reported`].
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 //! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
 //! `losses` replaces the volumes of lost nodes, `members` has the rules for those of members, and `exclusive_folders` keeps
-//! a second writer away from a folder.
+//! a second writer away from a folder. `backup_ages` records when backups are too old for a failover.
 
 mod conflicts;
-mod exclusive_folders;
 mod locating;
+mod requests;
+mod transfers;
+
+mod backup_ages;
+mod exclusive_folders;
 mod losses;
 mod members;
 mod on_write;
-mod requests;
-mod transfers;
 
 use model::{CopyId, NodeId, Timestamp, VolumeCopy, VolumeInventory, VolumeReport};
 use store::{Command, ReportedCopies, VolumeChange};
@@ -25,7 +28,7 @@ pub(crate) use locating::{Located, add_image_volumes};
 pub(crate) use members::{awaits_founder, check_remaining};
 pub(crate) use requests::plan_transfer;
 
-use crate::{Codec, Manager, SessionId, proposals::Origin};
+use crate::{Codec, Manager, SessionId, log::proposals::Origin};
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn volumes_reported(&mut self, now: Timestamp, session: SessionId, report: VolumeReport) {

@@ -18,7 +18,7 @@ use model::{
 };
 use store::{Observations, State};
 
-use crate::timers::Timers;
+use crate::leader::timers::Timers;
 
 /// The time that a replica with an open port has to become ready before its peers may connect. Many servers open their
 /// port first, and answer with errors for a moment.

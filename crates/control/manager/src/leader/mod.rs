@@ -6,6 +6,18 @@
 //!
 //! An elected server leads only once it has applied the first entry of its term, and so all earlier ones. Requests and
 //! sessions that arrive before that are deferred.
+//!
+//! Start at [`Manager::lead`]. `nodes` decides which nodes are ready; `rebalance` and `spreading` move replicas.
+
+mod placement;
+mod recovery_order;
+mod refusals;
+
+mod nodes;
+pub(crate) mod rebalance;
+mod spreading;
+pub(crate) mod timers;
+pub mod upkeep;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,9 +30,14 @@ use model::{Millis, NodeId, RolloutPhase, ServiceKey, Timestamp, Version, Waitin
 use store::{Changes, Command, Observations, Step};
 
 use crate::{
-    Codec, Effect, Event, Manager, MemberError, RequestError, Versioned, nodes::Nodes, placement::Placement,
-    proposals::Origin, rebalance::Rebalancing, sessions::NOT_LEADER, spreading::Spreading, timers::Timers,
+    Codec, Effect, Event, Manager, MemberError, RequestError, Versioned, log::proposals::Origin,
+    sessions::NOT_LEADER,
 };
+use nodes::Nodes;
+use placement::Placement;
+use rebalance::Rebalancing;
+use spreading::Spreading;
+use timers::Timers;
 
 /// The pause before a refused proposal is repeated. Proposals are refused while too much is uncommitted and during a
 /// leadership transfer.
@@ -50,7 +67,7 @@ pub(crate) struct Leader {
     pub(crate) nodes: Nodes,
     /// Whether a rollout may have failed. Its release is then decided before other rollouts take their next steps.
     are_releases_due: bool,
-    pub(crate) doubts: crate::releases::Doubts,
+    pub(crate) doubts: crate::requests::releases::Doubts,
     /// The last version of the state that had no running deadline. It saves a pass over all services in each tick.
     pub(crate) without_deadlines: Option<Version>,
 }

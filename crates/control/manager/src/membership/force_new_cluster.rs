@@ -54,7 +54,9 @@ pub fn single_member_snapshot<C: Codec>(
         let mut steps = store::steps_after_restore(&state, service, now);
         let cancelled = service.runs.active().filter(|run| run.halt == Some(model::Halt::Cancelled));
         steps.extend(
-            cancelled.flat_map(|run| crate::runs::possible_starts(&state, run)).map(store::Step::Run),
+            cancelled
+                .flat_map(|run| crate::requests::runs::possible_starts(&state, run))
+                .map(store::Step::Run),
         );
         let (service, based_on) = (service.key.clone(), service.version);
         (!steps.is_empty()).then(|| Command::Progress { service, based_on, steps, at: state.latest() })

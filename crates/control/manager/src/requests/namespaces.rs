@@ -3,7 +3,10 @@
 use model::{FeatureLevel, Name, NamespaceDeclaration, ObjectKey, Timestamp, UnreachableReason};
 use store::{Command, PutNamespace, State};
 
-use crate::{Applied, AppliedNamespace, Codec, Manager, RequestError, limits, requests::ObjectChange};
+use crate::{
+    Applied, AppliedNamespace, Codec, Manager, RequestError,
+    requests::{ObjectChange, limits},
+};
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn namespace_change(&self, at: Timestamp, declared: NamespaceDeclaration) -> ObjectChange {

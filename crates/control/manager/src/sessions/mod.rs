@@ -1,5 +1,6 @@
 //! Sessions of agents: how they start and end. `admission` decides which agents may open one, `reports` handles their
 //! observations, `dispatch` sends them their assignments, and `heartbeats` renews their leases.
+//! `directory` tells all agents about nodes and endpoints. Start at [`Manager::open_session`].
 //!
 //! A node has one session: the last one that it opened. A removed node that connects is told to remove its replicas,
 //! and then its session ends.
@@ -8,6 +9,11 @@ pub(crate) mod admission;
 mod dispatch;
 mod heartbeats;
 mod reports;
+
+pub(crate) mod directory;
+
+mod container_limits;
+mod lost_data;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +27,7 @@ use model::{
 };
 use store::{Command, NodeStatus};
 
-use crate::{Codec, Effect, Hello, Manager, SessionId, clock::AgentClock, proposals::Origin};
+use crate::{Codec, Effect, Hello, Manager, SessionId, clock::AgentClock, log::proposals::Origin};
 
 const REMOVED: &str = "this node was removed from the cluster, and nothing of it runs any more; to let it join again as a \
                        new node, stop the agent and use `wharf join --again`, which keeps its volumes";

@@ -8,6 +8,14 @@
 //!
 //! Each change of an entry gets its own version, and a session receives the changes since the version that was sent to
 //! it last. An agent without a subnet receives only the entry of its own node, and then connects again.
+//!
+//! Start at [`Directory`]. `endpoint_draining` delays stops; each other module contributes one part of the entries.
+
+mod endpoint_draining;
+mod gaps;
+mod impaired;
+mod primary;
+mod virtual_addresses;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,10 +31,11 @@ use model::{
     ServiceKey, ServiceSpec, Split, Timestamp, UnreachableReason,
 };
 
-use crate::{
-    Codec, Effect, Manager, SessionId, endpoint_draining::EndpointDraining, gaps::Gaps,
-    impaired::impaired_nodes, routes, virtual_addresses::UnstoredAddresses,
-};
+use crate::{Codec, Effect, Manager, SessionId, requests::routes};
+use endpoint_draining::EndpointDraining;
+use gaps::Gaps;
+use impaired::impaired_nodes;
+use virtual_addresses::UnstoredAddresses;
 
 /// The low bits of a version count the changes of one term; the high bits are the term.
 const CHANGE_BITS: u32 = 32;

@@ -27,7 +27,7 @@ use model::{
 };
 use store::{Command, ImageNames, NodeReport, Observations, PushedImageLookup, State};
 
-use crate::{Codec, ImageError, Manager, RequestError, proposals::Origin};
+use crate::{Codec, ImageError, Manager, RequestError, log::proposals::Origin};
 
 /// The level that introduced [`Command::NameImages`].
 pub(crate) const IMAGE_NAMES: FeatureLevel = FeatureLevel::IMAGE_NAMES;

@@ -4,7 +4,7 @@
 use model::{Bytes, ContainerFiles, ContainerObserved, Event, ExitCause, Observed, Replica, Timestamp};
 use store::State;
 
-use crate::container_limits::{same_container, warning};
+use crate::sessions::container_limits::{same_container, warning};
 
 /// The smallest loss that is reported. Most programs leave less: files with process ids, sockets, short logs.
 const MIN_REPORTED: Bytes = Bytes(1 << 20);

@@ -16,7 +16,7 @@ use store::{Command, Rejected, Step, VolumeChange};
 
 use crate::{
     Codec, Manager, RequestError,
-    proposals::Origin,
+    log::proposals::Origin,
     requests::{Change, progress},
 };
 

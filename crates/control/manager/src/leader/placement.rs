@@ -13,8 +13,8 @@ use store::{Changes, Command, State};
 
 use crate::{
     Codec, Manager,
-    proposals::Origin,
-    recovery_order,
+    leader::recovery_order,
+    log::proposals::Origin,
     volumes::{awaits_founder, explain_sharing_conflict, holds_attempts, slot_conflict},
 };
 

@@ -1,9 +1,19 @@
 //! Applies committed log entries and snapshots to the state, follows role changes, and decides when to write snapshots.
+//!
+//! Start at `proposals`, the commands that are not applied yet. `reads` and `view` show the state to readers.
+
+pub(crate) mod proposals;
+pub(crate) mod reads;
+pub(crate) mod view;
+
+pub mod codec;
+pub(crate) mod versioned;
 
 use consensus::{Committed, CommittedEntry, Role, Snapshot};
 use model::Version;
 
-use crate::{Codec, CodecError, Effect, Manager, StateTooNew, proposals::Proposal};
+use crate::{Codec, CodecError, Effect, Manager, StateTooNew};
+use proposals::Proposal;
 
 /// The advice for an administrator if an entry or a snapshot cannot be read.
 const NEWER: &str =
