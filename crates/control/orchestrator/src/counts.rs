@@ -3,7 +3,7 @@
 use model::{ScriptState, ServiceKey, Timestamp};
 use store::{Observations, State};
 
-use crate::{draft::Draft, wanted::LeftOut};
+use crate::draft::{Draft, wanted::LeftOut};
 
 /// Counts of wanted slots; each is at most `wanted`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

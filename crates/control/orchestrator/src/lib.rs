@@ -18,64 +18,44 @@
 //!   separately. The share of the new revision rises only when that share of the slots has it available.
 //! - A converged service has an empty plan.
 //!
-//! Start reading at [`reconcile`]; then `slot_replica` (the knowledge about one replica), `draft` (the plan in
-//! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
-//! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
-//! waits for), `handovers` (services that take over its routes), `holding` (what runs meanwhile) and `failure` (when a
-//! revision has failed). `runs` plans jobs, `preDeploy` and `wharf run`; their replicas are in no slot of the service.
-//! `wanted` lists the slots to fill, `global` handles
-//! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
-//! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors. `watch`
-//! fails those that crash soon after they have become available.
-//! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
-//! `unhealthy` repairs replicas that hang. `members` lets replicas that replicate each other stop one at a time.
+//! Start reading at [`reconcile`], then `draft` (the plan in progress). The other folders add steps to it: `slots` keeps
+//! the wanted replicas running, `rollout` replaces outdated ones, `startup` waits for other services, `failure` decides
+//! when a revision has failed, and `eviction` handles replicas that must leave their node. `runs` plans jobs, `preDeploy`
+//! and `wharf run`; their replicas are in no slot of the service. `counts` and `waiting` explain the result to users.
 
-mod clearing;
-mod counts;
-mod delete;
 mod draft;
-mod early_start;
-mod error_rates;
-mod eviction;
-mod failback;
-mod failure;
-mod global;
-mod halts;
-mod handovers;
-mod holding;
-mod limits;
-mod members;
-mod migrations;
-mod moves;
-mod refusals;
+mod slots;
+
 mod rollout;
-mod runs;
-mod scale;
-mod scripts;
-mod shared_volumes;
-mod slot_replica;
-mod stages;
 mod startup;
-mod trial;
-mod unhealthy;
-mod vacancy;
+
+mod failure;
+
+mod eviction;
+mod runs;
+
+mod counts;
 mod waiting;
-mod wanted;
-mod watch;
 
 use model::{IdSource, ServiceKey, Timestamp, TrialRequest, WaitingOn};
 use store::{Observations, State, Step};
 
 pub use counts::{Counts, counts};
 use draft::Draft;
+pub use draft::{
+    RolloutLimits,
+    wanted::{Wanted, wanted},
+};
+use eviction::{clearing, moves};
 pub use failure::rollback_target;
-pub use limits::RolloutLimits;
-pub use migrations::awaited_migrations;
+use failure::{error_rates, refusals, trial, watch};
+pub use rollout::stages::abort;
+use rollout::{shared_volumes, stages};
 pub use runs::schedule::{SchedulePlan, plan_schedule};
-pub use scale::REPLACE_FAILED_AFTER;
-pub use stages::abort;
+pub use slots::scale::REPLACE_FAILED_AFTER;
+use slots::{delete, global, halts, members, scale, scripts, unhealthy};
+pub use startup::migrations::awaited_migrations;
 use waiting::Outlook;
-pub use wanted::{Wanted, wanted};
 
 /// The steps to commit now, and the reasons why the service has not converged after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

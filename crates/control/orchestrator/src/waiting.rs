@@ -4,12 +4,15 @@ use model::{Desired, Millis, OnFailure, RolloutPhase, Slot, Timestamp, WaitingOn
 use store::ReportedCopies;
 
 use crate::{
-    draft::{Awaited, Dependencies, Draft, Eviction},
-    early_start, failback, failure, global, halts, holding, moves,
-    rollout::{all_outdated, silent_too_long_from},
-    scale::{REPLACE_FAILED_AFTER, replaced_from},
-    slot_replica::SlotReplica,
-    watch,
+    draft::{Awaited, Dependencies, Draft, Eviction, SlotReplica},
+    eviction::{failback, moves},
+    failure::{self, watch},
+    rollout::{all_outdated, holding, silent_too_long_from},
+    slots::{
+        global, halts,
+        scale::{REPLACE_FAILED_AFTER, replaced_from},
+    },
+    startup::early_start,
 };
 
 /// The part of a [`crate::Plan`] that concerns the time after its steps.

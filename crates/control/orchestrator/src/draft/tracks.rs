@@ -3,8 +3,7 @@
 use model::{RevisionNumber, Rollout, RolloutPhase, Stage, StageProgress};
 use store::Step;
 
-use super::{Dependencies, Draft};
-use crate::{limits::RolloutLimits, slot_replica::SlotReplica};
+use super::{Dependencies, Draft, RolloutLimits, SlotReplica};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Track {

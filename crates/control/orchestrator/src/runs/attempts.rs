@@ -6,7 +6,7 @@ use model::{
 use store::RunStep;
 
 use super::Planner;
-use crate::{draft::Eviction, slot_replica::needs_other_node};
+use crate::draft::{Eviction, needs_other_node};
 
 /// The longest reason that is stored, in characters. Nodes supply the text.
 const MAX_REASON: usize = 500;

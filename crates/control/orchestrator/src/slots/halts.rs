@@ -5,7 +5,7 @@
 
 use model::{Instruction, Operation, Service, StopReason, Timestamp};
 
-use crate::{draft::Draft, slot_replica::SlotReplica};
+use crate::draft::{Draft, SlotReplica};
 
 pub(crate) fn plan(draft: &mut Draft<'_>) {
     if draft.service.resumes && draft.may_start() {

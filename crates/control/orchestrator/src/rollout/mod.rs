@@ -8,14 +8,21 @@
 //! A rollback is a rollout with another target, and so is a rollout that supersedes another one: every replica that is
 //! not of the target revision is outdated. So is a replica that is evicted from its node, whatever its revision
 //! (`eviction`).
+//!
+//! Start at [`replace`]. `holding` decides what runs while a rollout cannot serve, `shared_volumes` has the exceptions for
+//! those volumes, and `stages` plans canary and blue-green rollouts.
+
+pub(crate) mod holding;
+pub(crate) mod shared_volumes;
+pub(crate) mod stages;
 
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::{Draft, Eviction},
-    error_rates, failback, failure, global, holding, members, scale,
-    slot_replica::SlotReplica,
-    stages, vacancy, watch,
+    draft::{Draft, Eviction, SlotReplica},
+    eviction::failback,
+    failure::{self, error_rates, watch},
+    slots::{global, members, scale, vacancy},
 };
 
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.

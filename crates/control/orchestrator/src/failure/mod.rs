@@ -13,6 +13,15 @@
 //! continue when the replica becomes ready, and so that a repeated apply changes nothing.
 //!
 //! A check that cannot run fails the rollout before its deadline. If the data may be upgraded, the program stays.
+//!
+//! Start at [`judge`]. `watch` fails revisions that crash soon after they have become available, `error_rates` and `trial`
+//! those that answer with errors, and `refusals` those that no node can prepare.
+
+pub(crate) mod watch;
+
+pub(crate) mod error_rates;
+pub(crate) mod refusals;
+pub(crate) mod trial;
 
 use std::sync::Arc;
 
@@ -23,10 +32,10 @@ use model::{
 use store::State;
 
 use crate::{
-    draft::{Dependencies, Draft},
-    error_rates, members, refusals, rollout,
-    slot_replica::SlotReplica,
-    stages, startup, watch,
+    draft::{Dependencies, Draft, SlotReplica},
+    rollout::{self, stages},
+    slots::members,
+    startup,
 };
 
 pub(crate) enum Verdict {

@@ -6,9 +6,8 @@
 use model::{Mode, NodeId, RolloutPhase, Timestamp};
 
 use crate::{
-    draft::{Draft, Eviction},
+    draft::{Draft, Eviction, SlotReplica},
     failure,
-    slot_replica::SlotReplica,
 };
 
 /// Clears the targets of all moves that cannot succeed.

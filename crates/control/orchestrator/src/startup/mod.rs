@@ -11,6 +11,12 @@
 //!
 //! `dependsOn` states the order explicitly: no new replica starts before the rollouts of those services have ended.
 //! The exceptions are in `early_start` and `watch`. `migrations` and `handovers` add the waits that a release implies.
+//!
+//! Start at [`dependencies`].
+
+pub(crate) mod early_start;
+mod handovers;
+pub(crate) mod migrations;
 
 use std::collections::BTreeSet;
 
@@ -22,7 +28,7 @@ use model::{
 use crate::{
     RolloutLimits,
     draft::{Dependencies, Draft},
-    early_start, handovers, migrations, watch,
+    failure::watch,
 };
 
 /// How long exits are tolerated after the rollout of another service has ended. Longer than the restart backoff of a

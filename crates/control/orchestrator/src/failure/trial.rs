@@ -11,7 +11,7 @@ use model::{
 };
 use store::Asked;
 
-use crate::{draft::Draft, error_rates, startup};
+use crate::{draft::Draft, failure::error_rates, startup};
 
 /// The time between two requests to a revision that fails.
 const INTERVAL: Millis = Millis::from_secs(1);

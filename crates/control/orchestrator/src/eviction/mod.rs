@@ -14,13 +14,18 @@
 //! with `onPartition: stop` or `failover` are also not replaced before the end of their node's lease. That end is
 //! calculated from the last message that *this* leader received from the node, or from the start of its term: clocks of
 //! two machines are never compared. The node has stopped the replica by then, so it is given up for good.
+//!
+//! Start at [`Eviction::of`]. `moves` follows rebalancing, and `clearing` gives up lost replicas that hold up a deletion.
+
+pub(crate) mod clearing;
+pub(crate) mod failback;
+pub(crate) mod moves;
 
 use model::{StopReason, Timestamp, TransferPurpose};
 
 use crate::{
-    draft::{Draft, Eviction},
-    members,
-    slot_replica::SlotReplica,
+    draft::{Draft, Eviction, SlotReplica},
+    slots::members,
 };
 
 /// Stops replicas whose drain deadline has passed, and gives up those whose lease has expired.

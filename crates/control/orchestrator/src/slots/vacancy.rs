@@ -2,7 +2,11 @@
 
 use model::{Desired, Slot, Transfer, UpdateOrder};
 
-use crate::{draft::Draft, failback, holding, slot_replica::SlotReplica};
+use crate::{
+    draft::{Draft, SlotReplica},
+    eviction::failback,
+    rollout::holding,
+};
 
 /// Whether a replica of the target may run in a vacant slot.
 pub(crate) fn may_run_in(draft: &Draft<'_>, slot: Slot) -> bool {

@@ -9,10 +9,7 @@
 
 use model::{ContainerFiles, Desired, Millis, Mode, Scheduling, Timestamp};
 
-use crate::{
-    draft::{Draft, Eviction},
-    slot_replica::SlotReplica,
-};
+use crate::draft::{Draft, Eviction, SlotReplica};
 
 /// The time for a reboot, from when the node counts as down. Firmware and checks of disks can take several minutes.
 const REBOOT_TIME: Millis = Millis::from_secs(10 * 60);

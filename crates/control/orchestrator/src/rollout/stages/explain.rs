@@ -3,7 +3,7 @@
 use model::{RolloutPhase, Stage, StageProgress, Strategy};
 
 use super::{future_baseline, new_slots, pause};
-use crate::{draft::Draft, error_rates};
+use crate::{draft::Draft, failure::error_rates};
 
 /// `available` is the number of slots with an available replica of the target.
 pub(super) fn stage(draft: &Draft<'_>, stage: Stage, progress: StageProgress, available: u32) -> String {

@@ -7,9 +7,9 @@
 use model::{Desired, Millis, RevisionNumber, Slot, Timestamp, TransferPurpose, WaitingOn};
 
 use crate::{
-    draft::{Draft, Eviction},
-    rollout, scale,
-    slot_replica::SlotReplica,
+    draft::{Draft, Eviction, SlotReplica},
+    rollout,
+    slots::scale,
     waiting::Outlook,
 };
 

@@ -10,7 +10,10 @@
 
 use model::{Millis, RestartWhen, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, slot_replica::SlotReplica};
+use crate::{
+    draft::{Draft, SlotReplica},
+    failure,
+};
 
 /// The time that a node has to repeat a failed pull, and the pause between two searches for another node.
 const PULL_PATIENCE: Millis = Millis::from_secs(10);

@@ -12,7 +12,11 @@ use model::{
 use store::State;
 
 use crate::{
-    draft::Draft, error_rates, slot_replica::SlotReplica, startup, unhealthy::REPORT_DELAY, waiting::Outlook,
+    draft::{Draft, SlotReplica},
+    failure::error_rates,
+    slots::unhealthy::REPORT_DELAY,
+    startup,
+    waiting::Outlook,
 };
 
 /// Whether the rollout has to pass the watch.

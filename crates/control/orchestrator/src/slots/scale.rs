@@ -3,7 +3,13 @@
 
 use model::{Desired, IdSource, Millis, Phase, RolloutPhase, Slot, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, holding, members, slot_replica::SlotReplica, startup, vacancy, watch};
+use crate::{
+    draft::{Draft, SlotReplica},
+    failure::{self, watch},
+    rollout::holding,
+    slots::{members, vacancy},
+    startup,
+};
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a
 /// replica that fails at once is created. It can be shorter if the cluster's time was set since the creation, but

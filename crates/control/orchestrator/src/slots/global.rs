@@ -5,9 +5,8 @@
 
 use model::{Desired, IdSource, Mode, Slot, StopReason, Unplaceable, UpdateOrder, WaitingOn};
 
-use crate::{
-    draft::Draft,
-    slot_replica::SlotReplica,
+use crate::draft::{
+    Draft, SlotReplica,
     wanted::{LeftOut, lacks_room},
 };
 

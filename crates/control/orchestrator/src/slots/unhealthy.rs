@@ -14,7 +14,10 @@ use model::{
     Phase, Probe, ReplicaTemplate, RestartUnhealthy, RestartWhen, Service, Slot, Timestamp,
 };
 
-use crate::{draft::Draft, halts, members, slot_replica::SlotReplica};
+use crate::{
+    draft::{Draft, SlotReplica},
+    slots::{halts, members},
+};
 
 /// The time for which a replica stays unhealthy first. The failure of a dependency or its host becomes known meanwhile.
 const GRACE: Millis = Millis::from_secs(15);

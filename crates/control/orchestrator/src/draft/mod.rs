@@ -2,26 +2,31 @@
 //!
 //! Only this module and `tracks` add steps. Each step also changes the slots, so that later decisions of the same plan
 //! take it into account.
+//!
+//! Start at `slot_replica` (the knowledge about one replica), `wanted` (the slots to fill) and [`Draft::new`]. This folder
+//! imports nothing from the rest of the crate.
+
+mod slot_replica;
+pub(crate) mod wanted;
 
 mod eviction;
+mod limits;
 mod tracks;
 
 use std::collections::BTreeMap;
 
-pub(crate) use eviction::{Awaited, Eviction};
 use model::{
     Desired, IdSource, Instruction, Mode, Name, NodeId, OnFailure, PauseCause, Phase, Replica, RestartWhen,
     RevisionNumber, RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot,
     StopReason, Timestamp, Transfer, VolumeCopy,
 };
 use store::{Observations, State, Step};
-pub(crate) use tracks::Track;
 
-use crate::{
-    limits::RolloutLimits,
-    slot_replica::SlotReplica,
-    wanted::{Wanted, wanted},
-};
+pub(crate) use eviction::{Awaited, Eviction};
+pub use limits::RolloutLimits;
+pub(crate) use slot_replica::{SlotReplica, needs_other_node};
+pub(crate) use tracks::Track;
+use wanted::{Wanted, wanted};
 
 /// The progress of the services that a rollout depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,10 @@
 use model::{Desired, Mode, OnFailure, RevisionNumber, RolloutPhase, Slot, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::Draft, failure, scale::REPLACE_FAILED_AFTER, slot_replica::SlotReplica, startup, vacancy,
+    draft::{Draft, SlotReplica},
+    failure,
+    slots::{scale::REPLACE_FAILED_AFTER, vacancy},
+    startup,
 };
 
 /// Whether no replica of the target may start, not even in a vacant slot. A revision that already serves is not held

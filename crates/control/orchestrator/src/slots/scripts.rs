@@ -4,10 +4,7 @@
 
 use model::{Desired, FeatureLevel, Mode, Phase, RestartWhen, ScriptState};
 
-use crate::{
-    draft::{Draft, Eviction},
-    slot_replica::SlotReplica,
-};
+use crate::draft::{Draft, Eviction, SlotReplica};
 
 pub(crate) fn plan(draft: &mut Draft<'_>) {
     if draft.service.spec.mode != Mode::Replicated || draft.state.level() < FeatureLevel::SCRIPTS {

@@ -7,7 +7,7 @@
 use model::{Millis, OnFailure, Stage, Timestamp};
 use store::Finding;
 
-use crate::{draft::Draft, error_rates};
+use crate::{draft::Draft, failure::error_rates};
 
 /// The longest time by which lost counts prolong a pause.
 const WATCH_AGAIN_FOR: Millis = Millis::from_secs(300);

@@ -16,9 +16,9 @@ use model::{
 use store::ReportedCopies;
 
 use crate::{
-    draft::{Draft, Eviction},
-    holding, rollout, scale,
-    slot_replica::SlotReplica,
+    draft::{Draft, Eviction, SlotReplica},
+    rollout::{self, holding},
+    slots::scale,
     startup,
     waiting::Outlook,
 };

@@ -11,7 +11,7 @@ use model::{
 };
 use store::{Comparison, Finding, NodeStatus};
 
-use crate::{draft::Draft, trial};
+use crate::{draft::Draft, failure::trial};
 
 /// Servers below feature level 22 recognize the pause by these words, also during an upgrade.
 const REASON: &str = "too many 5xx responses";

@@ -17,9 +17,10 @@ use model::{
 use store::{State, Step};
 
 use crate::{
-    draft::{Draft, Track},
-    failure, holding, rollout, scale,
-    slot_replica::SlotReplica,
+    draft::{Draft, SlotReplica, Track},
+    failure,
+    rollout::{self, holding},
+    slots::scale,
     waiting::Outlook,
 };
 

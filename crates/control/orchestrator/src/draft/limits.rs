@@ -3,7 +3,7 @@
 use model::{OnDrain, RevisionNumber, Service, ServiceSpec, UpdateOrder};
 use store::{Observations, State};
 
-use crate::wanted::{Wanted, wanted};
+use crate::draft::wanted::{Wanted, wanted};
 
 /// The limits that a rollout of a service observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
