@@ -246,7 +246,7 @@ fn backoff() -> Record<Backoff> {
             span(),
             lens!(reset_after),
         );
-    let about = "The pause before a restart: none before the first, then `base`, doubling up to `max`. While all three fields have their defaults, pauses are shorter: they begin at 1s and grow by a quarter.";
+    let about = "The first restart is immediate. By default, further pauses begin at 1s and grow by a quarter. If any field differs from its default, they begin at `base` and double up to `max`.";
     Record::new("Backoff", about, RestartPolicy::default().backoff, fields)
 }
 

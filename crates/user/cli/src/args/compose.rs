@@ -63,8 +63,8 @@ impl ProjectFiles {
   wharf convert -f compose.yaml > shop.yaml   continue with manifests
   wharf convert --profile debug -o json       the project in this folder, as a list
 
-The command needs no cluster, and builds no images. The output contains the values of secrets. The exit code is 2 if a \
-file is invalid.")]
+The command builds no images, and needs a cluster only for a project with `x-wharf.variables`. For other Compose \
+projects, the output contains the values of secrets. The exit code is 2 if a file is invalid.")]
 #[command(mut_arg("output", |output| output.alias("format").help("Output format: yaml (default), json, name or jsonpath=TEMPLATE")))]
 #[command(mut_arg("files", |files| files.num_args(1..)))]
 pub struct Convert {

@@ -37,7 +37,7 @@ pub struct Up {
     /// End after the rollouts, without following the logs
     #[arg(short, long)]
     pub detach: bool,
-    /// Like --detach, and also wait until new services are ready
+    /// Like --detach, and also wait until new services are ready, as `wharf up` always does
     #[arg(long)]
     pub wait: bool,
     /// Stop waiting after this number of seconds (exit code 5)
@@ -86,7 +86,7 @@ pub struct Create {
 /// The options that decide which containers are created, and from which images.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub struct Creation {
-    /// Build all images, and not only missing ones
+    /// Build all images, as `wharf up` always does; `wharf compose` otherwise builds only missing ones
     #[arg(long, conflicts_with = "no_build")]
     pub build: bool,
     /// Build no images, and use those that were pushed before

@@ -120,7 +120,8 @@ pub struct Events {
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(
-    after_help = "The command needs no cluster. The output contains the values of variables, which may be passwords."
+    after_help = "The output contains the values of variables, which may be passwords. The command needs a cluster only for a \
+project with `x-wharf.variables`, whose values it shows as ***."
 )]
 #[command(mut_arg("files", |files| files.num_args(1..)))]
 pub struct Config {

@@ -112,7 +112,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ] },
     Section { title: "healthcheck", paths: &["services.*.healthcheck"], rows: &[
         ("test interval timeout retries", Translated("the readiness probe; without `test`, that of the image. A replica that fails it serves only [while no replica is ready](network.md#without-a-ready-replica), and may be [restarted](problems.md#repairs)")),
-        ("start_period start_interval", Translated("`checkTiming`: at the first deploy and on a new volume, checks follow Docker's schedule for up to two minutes. Otherwise nodes check at least every 5 seconds until the first success. A replica has five minutes to pass, or `start_period`, `retries` intervals and one `timeout` if that is longer")),
+        ("start_period start_interval", Translated("`checkTiming`; see [slow starts](health-checks.md#slow-starts)")),
         ("disable", Supported),
     ] },
     Section { title: "pre_start", paths: &["services.*.pre_start"], rows: &[
