@@ -46,6 +46,8 @@ pub enum Exemption {
     FolderGivenUp,
     /// The restore of a group gives a member on a drained or lost node a new volume instead of an empty copy.
     MemberDisplacedByRestore,
+    /// A service fails on its way back too, and returns to the failed release, which still serves. The release is `stuck`.
+    FailedWayBack,
 }
 
 impl Context {

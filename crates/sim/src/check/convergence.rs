@@ -81,7 +81,7 @@ impl World {
         if let Some(why) = self.lasting_leftover(view) {
             return Some(("the copies of failed restores are removed", why));
         }
-        if let Some(wrong) = super::releases::unfinished(&view.state) {
+        if let Some(wrong) = super::releases::unfinished(&self.cx, &view.state) {
             return Some(wrong);
         }
         if let Some(wrong) = self.wrong_problems(self.leading()?, view) {

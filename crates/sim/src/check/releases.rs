@@ -6,8 +6,9 @@ use model::{EnvValue, ReleaseState};
 use store::State;
 
 use crate::{
+    Exemption,
     plan::{is_of_team, key},
-    world::World,
+    world::{Context, World},
 };
 
 pub(crate) const COMMIT: &str = "COMMIT";
@@ -20,12 +21,17 @@ fn commits(state: &State) -> [Option<&EnvValue>; 2] {
 }
 
 /// Returns a rule that a cluster at rest does not meet, with the reason.
-pub(super) fn unfinished(state: &State) -> Option<(&'static str, String)> {
+pub(super) fn unfinished(cx: &Context, state: &State) -> Option<(&'static str, String)> {
     if let Some(release) = state.open_releases().next() {
         return Some(("releases end", format!("{release:?}")));
     }
     let [one, other] = commits(state);
-    (one != other).then(|| ("atomic releases leave one commit", format!("{one:?} runs beside {other:?}")))
+    let is_stuck = |number: &u64| {
+        let last = state.service(&key(*number)).and_then(|service| service.last_release.as_ref());
+        last.and_then(|last| state.release(last.number)).is_some_and(|it| it.state == ReleaseState::Stuck)
+    };
+    (one != other && !cx.exempts(Exemption::FailedWayBack, SERVICES.iter().any(is_stuck)))
+        .then(|| ("atomic releases leave one commit", format!("{one:?} runs beside {other:?}")))
 }
 
 impl World {
