@@ -34,8 +34,6 @@ pub enum Exemption {
     NoRoomAtVolume,
     /// A user has stopped or paused the service. Paused replicas get no probes, and keep their endpoints.
     HaltedService,
-    /// A script starts twice, because one of its nodes was lost.
-    ScriptOnLostNode,
     /// A volume has returned to data from before a script. That is a problem until a user deploys again.
     ScriptBeforeRestore,
     /// A restored cluster leaves its DNS zones alone. That is a problem until a user confirms them.

@@ -191,7 +191,7 @@ impl World {
         let pid = self.nodes[node].host.start(now, &id, assignment, lifecycle);
         self.runs_start(node, &id, assignment);
         self.check_start(node, &id, assignment);
-        self.check_script_start(node, &id, assignment);
+        self.check_script_start(&id, assignment);
         self.volumes_open(node, &id, assignment);
         self.values_open(node, &id, assignment);
         self.record_start(node, &id);

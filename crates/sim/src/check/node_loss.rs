@@ -19,13 +19,6 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub(crate) struct NodeLosses(BTreeMap<NodeId, BTreeMap<ServiceKey, Millis>>);
 
-impl NodeLosses {
-    /// Whether a node was ever declared down.
-    pub(super) fn includes(&self, node: NodeId) -> bool {
-        self.0.contains_key(&node)
-    }
-}
-
 impl World {
     /// Checks a command that `decider` proposed, when it is logged for the first time.
     pub(crate) fn check_node_loss(&mut self, decider: usize, before: &State, command: &Command) {

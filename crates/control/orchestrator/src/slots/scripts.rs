@@ -13,6 +13,9 @@ pub(crate) fn plan(draft: &mut Draft<'_>) {
     let mut spent = draft.spent.clone();
     for replica in draft.replicas().filter(|one| draft.is_kept_at_target(one)) {
         spent.extend(state_of(draft, replica).map(|state| (replica.slot, state)));
+        if may_have_started_unseen(draft, replica) {
+            spent.entry(replica.slot).or_insert(ScriptState::Started);
+        }
     }
     draft.set_spent(spent);
     let leaving: Vec<SlotReplica<'_>> =
@@ -35,17 +38,19 @@ fn state_of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<ScriptState>
         .then_some(ScriptState::Started)
 }
 
+/// Whether the node of a script was lost after the order to start it. Its report may have been lost too.
+fn may_have_started_unseen(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
+    let template = draft.state.target_template(draft.service);
+    replica.eviction.is_lost()
+        && replica.desired == Desired::Running
+        && !replica.has_failed()
+        && template.is_some_and(|template| template.restart.when == RestartWhen::Once)
+}
+
 /// A drain waits for a script that runs, as for the run of a job.
 fn must_leave(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
     let is_over =
         |state: &ScriptState| *state == ScriptState::Succeeded || replica.has_ended() || replica.is_halted;
-    // Its substitute has run the script, and the node would do so again after its return.
-    let is_overtaken = replica.eviction.is_lost()
-        && state_of(draft, replica).is_none()
-        && draft
-            .slot(replica.slot)
-            .iter()
-            .any(|other| draft.is_kept_at_target(other) && state_of(draft, other).is_some());
-    let is_due = |state| is_over(state) || is_overtaken || replica.eviction == Eviction::VolumesCopied;
+    let is_due = |state| is_over(state) || replica.eviction == Eviction::VolumesCopied;
     draft.is_kept_at_target(replica) && draft.spent.get(&replica.slot).is_some_and(is_due)
 }
