@@ -41,7 +41,7 @@ def expect(condition: object, observed: object) -> None:
         raise Failure(observed)
 
 
-def wait_for(what: str, attempt: Callable, patience_s: int = PATIENCE_S):
+def wait_for(what: str, attempt: Callable, patience_s: int = PATIENCE_S, longest_pause_s: float = 2):
     """Repeats the attempt until it raises no failure, and returns its result."""
     began = time.monotonic()
     while True:
@@ -50,7 +50,7 @@ def wait_for(what: str, attempt: Callable, patience_s: int = PATIENCE_S):
         except Failure as failure:
             waited = time.monotonic() - began
             expect(waited < patience_s, f"waited {patience_s} s for {what}: {failure}")
-            time.sleep(min(0.2 + waited / 4, 2))
+            time.sleep(min(0.2 + waited / 4, longest_pause_s))
 
 
 def program(name: str) -> Path:
@@ -80,8 +80,12 @@ def path_on(host: int, path: str) -> Path:
     return Path(f"/run/hosts/{host}/root{path}")
 
 
+def address_of(host: int) -> str:
+    return f"10.77.0.{10 + host}"
+
+
 def server_on(host: int) -> str:
-    return f"10.77.0.1{host}:7400"
+    return f"{address_of(host)}:7400"
 
 
 class Cluster:
@@ -131,7 +135,7 @@ class Cluster:
     def leader(self, host: int | None = None) -> int:
         leader = json.loads(self.wharf("cluster", "status", "-o", "json", host=host).stdout)["leader"]
         expect(leader, "no leader")
-        return int(leader[-1])
+        return int(leader.removeprefix("host-"))
 
     def events(self, host: int | None = None) -> list[str]:
         """Returns the timeline, the oldest event first."""

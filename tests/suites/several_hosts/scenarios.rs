@@ -127,6 +127,16 @@ mod full {
     }
 }
 
+mod needs_optimized {
+    use super::*;
+
+    #[test]
+    #[ignore = "it needs both processors and an optimized program: tests/run long"]
+    fn fleet_of_fifty_hosts_survives_a_rollout_and_the_loss_of_five_hosts_and_the_leader() {
+        passes("fleet", &[]);
+    }
+}
+
 mod needs_wordpress {
     use super::*;
 

@@ -1,0 +1,1 @@
+"""A cluster of many hosts with real agents. Start reading at `fleet`."""
