@@ -56,7 +56,7 @@ pub fn plan_schedule(
             skipped: skipped(&timetable, handled, wall, &reason),
         }]);
     };
-    match obstacle(state, observed, job) {
+    match obstacle(state, observed, job, due) {
         Obstacle::Unreported => SchedulePlan { steps: Vec::new(), next: timetable.after(wall).next() },
         Obstacle::Busy { reason } => {
             steps(vec![RunStep::Schedule { until: due, skipped: skipped(&timetable, handled, due, &reason) }])
@@ -87,7 +87,11 @@ enum Obstacle {
     Unreported,
 }
 
-fn obstacle(state: &State, observed: &Observations, job: &Service) -> Obstacle {
+fn obstacle(state: &State, observed: &Observations, job: &Service, due: Timestamp) -> Obstacle {
+    // The schedule has followed a clock that was set back, and has reached the time again.
+    if let Some(run) = job.runs.own().find(|run| run.cause == RunCause::Schedule { at: due }) {
+        return Obstacle::Busy { reason: format!("{} was for that time", run.label()) };
+    }
     let active: Vec<_> = job.runs.own().filter(|run| run.end.is_none()).collect();
     let is_exclusive = job.spec.mode.as_job().is_some_and(|spec| spec.overlap == Overlap::Forbid);
     let Some(last) = active.last().filter(|_| is_exclusive || active.len() >= Runs::MAX_ACTIVE) else {
