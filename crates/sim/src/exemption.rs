@@ -1,4 +1,5 @@
-//! The accepted reasons for which a check does not apply. A campaign prints in how many runs each one was needed.
+//! The accepted reasons for which a check does not apply. A campaign prints in how many runs each one was needed, and
+//! fails if that exceeds its ceiling.
 
 use crate::world::Context;
 
@@ -46,6 +47,34 @@ pub enum Exemption {
     MemberDisplacedByRestore,
     /// A service fails on its way back too, and returns to the failed release, which still serves. The release is `stuck`.
     FailedWayBack,
+}
+
+impl Exemption {
+    /// Returns the most runs in a thousand that may need it. A change that makes an exemption common hides faults.
+    pub fn ceiling(self) -> u64 {
+        match self {
+            Exemption::PausedRollout => 330,
+            Exemption::FailingProgram | Exemption::EndlessRollout => 125,
+            Exemption::StopForData => 90,
+            Exemption::HaltedService => 40,
+            Exemption::ReplicaUnknownAfterRestore => 30,
+            Exemption::WaitingRun
+            | Exemption::DrainDeadline
+            | Exemption::ScriptBeforeRestore
+            | Exemption::NowhereToMove => 20,
+            Exemption::OutdatedService
+            | Exemption::DataUnknownAfterRestore
+            | Exemption::ZonePausedAfterRestore
+            | Exemption::NoProbe => 12,
+            Exemption::LostVolumes
+            | Exemption::PortUnknownAfterRestore
+            | Exemption::NoRoomAtVolume
+            | Exemption::CopyUnknownAfterRestore
+            | Exemption::FolderGivenUp
+            | Exemption::MemberDisplacedByRestore
+            | Exemption::FailedWayBack => 5,
+        }
+    }
 }
 
 impl Context {

@@ -25,6 +25,8 @@ use sim::{Detail, Exemption, run};
 use crate::explain::explain;
 
 const SEEDS: u64 = 300;
+/// Shorter campaigns have the ceilings of this many runs, because their shares vary too much by chance.
+const MIN_SEEDS_FOR_SHARES: u64 = 1_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 fn from_environment(name: &str) -> Option<u64> {
@@ -45,8 +47,14 @@ fn no_seed_violates_an_invariant() {
     let campaign = Campaign::of_environment();
     let Outcome { done, failed, exemptions } = campaign.run();
     println!("runs with each exemption: {exemptions:#?}");
-    let Some(first) = failed.first() else { return println!("{done} seeds, none failed") };
-    panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
+    if let Some(first) = failed.first() {
+        panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
+    }
+    for (exemption, runs) in exemptions {
+        let allowed = exemption.ceiling() * done.max(MIN_SEEDS_FOR_SHARES) / 1_000;
+        assert!(runs <= allowed, "{runs} of {done} runs need {exemption:?}, and at most {allowed} may");
+    }
+    println!("{done} seeds, none failed");
 }
 
 /// The seeds to run.
