@@ -18,6 +18,7 @@ mod placement;
 mod print;
 mod releases;
 mod routes;
+mod runs;
 mod script;
 mod scripts;
 mod sessions;

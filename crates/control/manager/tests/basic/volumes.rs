@@ -6,9 +6,10 @@ mod folders;
 mod frequent_backups;
 mod members;
 mod recoveries;
+mod restores;
 mod unclean_losses;
 
-use manager::{Request, RequestId, View, VolumeRequest, drain};
+use manager::{Event, Request, RequestId, View, VolumeRequest, drain};
 use model::{
     CopyId, Desired, FeatureLevel, Millis, Name, NodeId, Phase, Slot, Volume, VolumeCopy, VolumeKey,
 };
@@ -229,6 +230,30 @@ fn keeps_the_target_of_a_transfer_that_had_finished_after_the_backup() {
 }
 
 #[test]
+fn adopts_the_source_of_a_finished_move_that_a_restored_state_has_resumed() {
+    let mut test = Test::new("");
+    let source = test.volume().current;
+    test.set_last_pass(2, LastPass::Hangs);
+    test.move_to(2);
+    let backup = test.backup();
+    // The target reports its last pass and disconnects, so only the source learns that the move has finished.
+    test.set_last_pass(2, LastPass::Succeeds);
+    let target = test.script.cluster.agents.get_mut(&NodeId(2)).unwrap();
+    let (report, (_, session)) = (target.volumes.obey().unwrap(), target.session.take().unwrap());
+    test.script.cluster.deliver(1, vec![Event::SessionVolumes { session, report }]);
+    test.set_last_pass(2, LastPass::Hangs);
+    test.run("tick");
+    assert_eq!(test.volume().current.node, NodeId(2));
+
+    test.script.cluster.restore(backup);
+    test.run("hello n2; hello n3");
+    test.run("hello n1");
+    assert_contains(&test.waiting_on(), "`wharf volume adopt data.1`");
+    test.adopt(None);
+    assert_eq!(test.writers(), [source]);
+}
+
+#[test]
 fn creates_no_empty_volume_beside_an_unknown_copy_or_before_all_nodes_have_reported() {
     let mut test = Test::without_service();
     let backup = test.backup();
@@ -302,6 +327,35 @@ fn runs_on_the_source_again_if_the_last_pass_fails_or_is_cancelled() {
         assert_eq!((test.writers(), test.directories()), (vec![source], vec![source]));
         assert_contains(&test.ask(VolumeRequest::Cancel { volume: data() }), "nothing to cancel");
     }
+}
+
+#[test]
+fn deletes_the_copy_of_a_cancelled_move_only_after_its_prepared_replica_has_ended() {
+    let mut test = Test::new("");
+    let source = test.volume().current;
+    test.set_last_pass(2, LastPass::Hangs);
+    test.move_to(2);
+    let both = test.directories();
+    test.script.cluster.agents.get_mut(&NodeId(2)).unwrap().stops_slowly = true;
+    test.ask(VolumeRequest::Cancel { volume: data() });
+    assert_eq!((both.len(), test.directories()), (2, both));
+    test.script.cluster.agents.get_mut(&NodeId(2)).unwrap().stops_slowly = false;
+    test.run("tick");
+    assert_eq!(test.directories(), [source]);
+}
+
+#[test]
+fn a_move_fails_with_advice_if_its_replica_may_not_stop_because_another_has_no_node() {
+    let mut test = Test::new("");
+    let source = test.volume().current;
+    test.run("cordon # n1; cordon # n3; scale # db 2; uncordon # n1; uncordon # n3");
+    test.run("rm # n2 by force");
+    test.move_to(3);
+    assert_contains(
+        &test.run("advance 31s"),
+        "the replica may not stop while others of db have no node; repair these or raise `update.maxUnavailable`",
+    );
+    assert!(test.writers().contains(&source));
 }
 
 #[test]

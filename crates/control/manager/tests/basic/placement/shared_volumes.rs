@@ -207,6 +207,17 @@ fn a_drain_moves_the_group_which_returns_after_a_failure() {
 }
 
 #[test]
+fn a_replica_that_has_returned_to_its_drained_node_gets_time_to_become_ready() {
+    let mut test = Test::on_first_node("a shared=x drain=move");
+    test.set_last_pass(2, LastPass::Hangs);
+    test.run("advance 60s; cordon # n3; drain # n1");
+    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().never_ready = true;
+    test.set_last_pass(2, LastPass::Fails);
+    let output = test.run("tick; advance 10s");
+    assert_eq!((test.placed("a").as_str(), output.matches(" on n1").count()), ("1@1:n1", 1), "{output}");
+}
+
+#[test]
 fn refuses_a_node_without_room_for_all_users_or_against_the_rules_of_one() {
     let mut test = Test::new(3);
     test.run("label # n1 disk=ssd; label # n3 disk=ssd; hello n3 memory=500Mi");

@@ -1,0 +1,42 @@
+//! Restores of volumes that have been ordered, and have not finished.
+
+use data_planner::Recovery;
+use model::{BackupSubject, IdSource, NodeId, RestoreCause};
+use store::BackupChange;
+
+use super::{Test, assert_contains, data};
+
+#[test]
+fn a_move_or_an_adoption_deletes_what_the_overtaken_restore_has_fetched() {
+    for is_adopted in [true, false] {
+        let mut test = Test::new("");
+        let earlier = test.volume().current;
+        test.move_to(2);
+        test.set_up_backups();
+        let backups = test.complete_tasks();
+        test.order_restore(data(), &backups);
+        let restore = test.view().state.backups().restore(&BackupSubject::Volume(data())).unwrap();
+        let fetched = restore.copy_on(NodeId(2));
+        test.script.cluster.agents.get_mut(&NodeId(2)).unwrap().volumes.directory(data(), fetched);
+        match is_adopted {
+            true => test.adopt(Some(earlier.id)),
+            false => test.move_to(3),
+        };
+        assert_ne!(test.volume().current.node, NodeId(2));
+        assert!(test.directories().iter().all(|copy| copy.id != fetched), "adopted: {is_adopted}");
+    }
+}
+
+#[test]
+fn the_problem_of_a_volume_names_all_services_that_wait_for_it_after_the_loss_of_a_cluster() {
+    let mut test = Test::new("");
+    test.set_up_backups();
+    let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
+    test.run("rm # n1 by force");
+    let recovery = Recovery([(subject.clone(), (subject, backups.first()))].into());
+    let restores =
+        recovery.restores(&test.view().state, RestoreCause::LostCluster, None, &mut IdSource::new(1));
+    test.change_backups(BackupChange::Restore { restores, lost: None });
+    test.run("apply # web; apply # other in=shop");
+    assert_contains(&test.problems(), "`wharf backup status` shows the progress [db] [web]\n");
+}
