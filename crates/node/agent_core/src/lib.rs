@@ -222,7 +222,7 @@ impl Core {
     /// Returns the images that the containers of all replicas use.
     pub fn images(&self) -> BTreeSet<Digest> {
         let templates = self.assignments().map(|assignment| &assignment.template);
-        templates.flat_map(|t| t.images().filter_map(|image| image.digest.clone())).collect()
+        templates.flat_map(|template| template.digests()).collect()
     }
 
     /// Whether everything is stopped and cleaned up after [`Event::Shutdown`].

@@ -37,6 +37,7 @@ impl Core {
             volumes: assignment.volumes.clone(),
             reserved: Some(template.reserved()),
             reported: Some(Arc::new(ReportedSpec { containers, ports: template.ports.clone(), exposure })),
+            images: template.digests(),
         }
     }
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::{
-    Amount, CopyId, Generation, Name, NodeId, Port, ReplicaId, RevisionNumber, ServiceKey, Slot,
-    exposure::Exposure,
+    Amount, CopyId, Digest, Generation, Name, NodeId, Port, ReplicaId, ReplicaTemplate, RevisionNumber,
+    ServiceKey, Slot, exposure::Exposure,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,21 @@ pub struct RunningReplica {
     pub reserved: Option<Amount>,
     /// `None` below [`crate::FeatureLevel::RECOVERY`].
     pub reported: Option<Arc<ReportedSpec>>,
+    /// See [`ReplicaTemplate::digests`]. Empty below [`crate::FeatureLevel::GOVERNING_RELEASES`].
+    pub images: BTreeSet<Digest>,
+}
+
+impl RunningReplica {
+    /// Whether it is known not to run this template. Its number does not tell: a service that was deleted and created
+    /// again counts its revisions anew.
+    pub fn differs_from(&self, template: &ReplicaTemplate) -> bool {
+        let has_other_parts = |spec: &Arc<ReportedSpec>| {
+            spec.ports != template.ports
+                || !spec.containers.iter().eq(template.containers().map(|it| &it.name))
+        };
+        !self.images.is_empty() && self.images != template.digests()
+            || self.reported.as_ref().is_some_and(has_other_parts)
+    }
 }
 
 /// The parts of a replica's spec that servers need to observe it and to send it traffic, according to its node.

@@ -133,6 +133,11 @@ impl ReplicaTemplate {
         self.containers().flat_map(ContainerSpec::images)
     }
 
+    /// Returns the digests of those images.
+    pub fn digests(&self) -> BTreeSet<crate::Digest> {
+        self.images().filter_map(|image| image.digest.clone()).collect()
+    }
+
     /// Returns the names of the volumes that the replica uses.
     pub fn volumes(&self) -> BTreeSet<&Name> {
         self.containers().flat_map(ContainerSpec::volumes).collect()

@@ -113,6 +113,7 @@ table::conversions! {
         volumes: map(parsed, newtype(CopyId)),
         reserved: optional,
         reported: with(|spec| spec.as_deref().map(Into::into), |wire| field::optional(wire, "reported")?.map(std::sync::Arc::new)),
+        images: each(parsed),
     }
     model::ReportedSpec as v1::ReportedSpec {
         containers: each(parsed),

@@ -36,6 +36,8 @@ pub(crate) struct Agent {
     pub(crate) seen: BTreeMap<ReplicaId, Observed>,
     pub(crate) volumes: NodeVolumes,
     sequence: u64,
+    /// What it tells a restored cluster.
+    pub(crate) running: Option<Vec<model::RunningReplica>>,
 }
 
 /// An event on a node that concerns one replica.
@@ -78,6 +80,7 @@ impl Agent {
             seen: BTreeMap::new(),
             volumes: NodeVolumes::default(),
             sequence: 0,
+            running: None,
         }
     }
 
@@ -95,7 +98,7 @@ impl Agent {
             level: self.level,
             volumes: self.volumes.inventory.clone(),
             tunnel_key: Some(TunnelKey([self.node.0 as u8; 32])),
-            running: None,
+            running: self.running.clone(),
         }
     }
 

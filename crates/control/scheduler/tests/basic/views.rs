@@ -124,6 +124,7 @@ impl Cluster {
             volumes: BTreeMap::new(),
             reserved: Some(reserved),
             reported: None,
+            images: Default::default(),
         });
         self.commit(Command::CheckNode { node: NODE, running: Some(newer.collect()), at: NOW });
     }

@@ -6516,6 +6516,9 @@ pub mod running_replicas {
         pub reserved: ::core::option::Option<super::Amount>,
         #[prost(message, optional, tag = "7")]
         pub reported: ::core::option::Option<super::ReportedSpec>,
+        /// The digests of its images. They tell revisions apart that have the same number.
+        #[prost(string, repeated, tag = "8")]
+        pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -89,7 +89,10 @@ impl State {
     }
 
     fn adopt_replica(&mut self, node: NodeId, running: RunningReplica, at: Timestamp, changes: &mut Changes) {
-        let RunningReplica { id, service: key, slot, revision, volumes, reserved, reported } = running;
+        let stored = self.revision(&running.service, running.revision);
+        let differs = self.level >= FeatureLevel::GOVERNING_RELEASES
+            && stored.is_some_and(|stored| running.differs_from(&stored.template));
+        let RunningReplica { id, service: key, slot, revision, volumes, reserved, reported, .. } = running;
         let Some(service) =
             self.service(&key).filter(|it| it.deleting_since.is_none() && !it.spec.is_job()).cloned()
         else {
@@ -100,11 +103,12 @@ impl State {
         if self.after_restore.generations.get(&key) != Some(&service.generation) {
             return;
         }
-        if revision != service.revision {
+        let is_newer = revision != service.revision || differs;
+        if is_newer {
             let last = self.revisions(&key).next_back().map_or(service.revision, |last| last.number);
             Arc::make_mut(&mut self.after_restore).outdated.entry(key.clone()).or_insert(last);
         }
-        let reported = reported.filter(|_| revision != service.revision);
+        let reported = reported.filter(|_| is_newer);
         let replica = Replica {
             id,
             service: key,

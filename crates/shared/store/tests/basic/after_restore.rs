@@ -40,6 +40,7 @@ fn restored_with(routes: Vec<Route>) -> State {
         volumes: Default::default(),
         reserved: None,
         reported: Some(reported.into()),
+        images: Default::default(),
     };
     state.say(Command::CheckNode { node: NodeId(1), running: Some(vec![newer]), at: Timestamp(0) }).unwrap();
     state
@@ -95,9 +96,39 @@ fn an_adopted_replica_replaces_the_one_that_was_planned_for_its_slot() {
         volumes: Default::default(),
         reserved: None,
         reported: None,
+        images: Default::default(),
     };
     let check = Command::CheckNode { node: NodeId(1), running: Some(vec![running]), at: Timestamp(0) };
     state.say(check).unwrap();
     let fills = |id: &u64| state.replica(ReplicaId(*id)).is_some_and(|replica| replica.fills_slot());
     assert_eq!(Vec::from_iter((1..=3).filter(fills)), [2, 3]);
+}
+
+#[test]
+fn a_service_that_was_created_again_is_outdated_although_its_revision_has_the_same_number() {
+    let digest = |digit: &str| format!("sha256:{}", digit.repeat(64)).parse::<model::Digest>().unwrap();
+    for (image, publish, is_outdated) in [("1", 8080, false), ("2", 8080, true), ("1", 9090, true)] {
+        let mut state = State::default();
+        state.say(Command::Raise { to: FeatureLevel::GOVERNING_RELEASES }).unwrap();
+        state.register(1);
+        let mut template = model::ReplicaTemplate::clone(&spec(0, 1, &[8080]).template);
+        template.main.image.digest = Some(digest("1"));
+        let containers = vec![template.main.name.clone()];
+        state.apply_spec("web", ServiceSpec::new(template)).unwrap();
+        state.mark_restored();
+        let ports = spec(0, 1, &[publish]).template.ports.clone();
+        let running = RunningReplica {
+            id: ReplicaId(1),
+            service: key("web"),
+            slot: Slot::FIRST,
+            revision: RevisionNumber(1),
+            volumes: Default::default(),
+            reserved: None,
+            reported: Some(ReportedSpec { containers, ports, exposure: None }.into()),
+            images: [digest(image)].into(),
+        };
+        let check = Command::CheckNode { node: NodeId(1), running: Some(vec![running]), at: Timestamp(0) };
+        state.say(check).unwrap();
+        assert_eq!(state.explain_outdated(&key("web"), RevisionNumber(1)).is_some(), is_outdated);
+    }
 }

@@ -236,24 +236,20 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
     };
     let images = || vec(image(), 0..3);
     let sent_at = || option::of(any::<u64>().prop_map(Timestamp));
-    let running = (
-        replica_id(),
-        key(),
-        slot(),
-        number(),
-        super::volumes::copies(),
-        option::of(super::state::amount()),
-        option::of(super::state::reported_spec()),
-    )
-        .prop_map(|(id, service, slot, revision, volumes, reserved, reported)| RunningReplica {
-            id,
-            service,
-            slot,
-            revision,
-            volumes,
-            reserved,
-            reported,
-        });
+    let running =
+        (
+            replica_id(),
+            key(),
+            slot(),
+            number(),
+            super::volumes::copies(),
+            option::of(super::state::amount()),
+            option::of(super::state::reported_spec()),
+            proptest::collection::btree_set(super::digest(), 0..3),
+        )
+            .prop_map(|(id, service, slot, revision, volumes, reserved, reported, images)| {
+                RunningReplica { id, service, slot, revision, volumes, reserved, reported, images }
+            });
     let hello = (
         any::<u64>(),
         node_info(),
