@@ -135,18 +135,23 @@ fn of_global<'a>(
 }
 
 /// Returns the slot of each node that has one, and all numbers that are in use. The volume on a removed node keeps its
-/// number, because its data may return.
+/// number, because its data may return. A node that also stores the restored volume of another one keeps its own.
 fn known_slots(state: &State, service: &Service) -> (BTreeMap<NodeId, Slot>, BTreeSet<Slot>) {
     let key = &service.key;
     let names: BTreeSet<_> = state.revisions(key).flat_map(|revision| revision.template.volumes()).collect();
     let volumes = (!names.is_empty()).then(|| state.volumes().iter()).into_iter().flatten();
     let volumes = volumes.filter(|one| one.key.namespace == key.namespace && names.contains(&one.key.name));
-    let with_data = volumes.map(|one| {
+    let mut replicas: Vec<_> = state.replicas_of(key).filter(|one| one.run.is_none()).collect();
+    replicas.sort_by_key(|replica| replica.desired == Desired::Stopped);
+    let mut volumes = Vec::from_iter(volumes);
+    volumes.sort_by_cached_key(|one| {
+        let is_used = replicas.iter().any(|it| it.slot == one.key.slot && it.node == Some(one.current.node));
+        (!is_used, one.generation)
+    });
+    let with_data = volumes.into_iter().map(|one| {
         let next = state.volumes().next_copy(&one.key);
         (one.key.slot, Some(next.unwrap_or(one.current).node))
     });
-    let mut replicas: Vec<_> = state.replicas_of(key).filter(|one| one.run.is_none()).collect();
-    replicas.sort_by_key(|replica| replica.desired == Desired::Stopped);
     let (mut known, mut used) = (BTreeMap::new(), BTreeSet::new());
     for (slot, node) in with_data.chain(replicas.iter().map(|one| (one.slot, one.node.or(one.target)))) {
         if let (true, Some(node)) = (used.insert(slot), node) {

@@ -1,8 +1,8 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
-use data_planner::Recovery;
+use data_planner::{Choice, Recovery};
 use model::{BackupSubject, IdSource, NodeId, RestoreCause};
-use store::BackupChange;
+use store::{BackupChange, ReportedCopies};
 
 use super::{Test, assert_contains, data};
 
@@ -39,4 +39,26 @@ fn the_problem_of_a_volume_names_all_services_that_wait_for_it_after_the_loss_of
     test.change_backups(BackupChange::Restore { restores, lost: None });
     test.run("apply # web; apply # other in=shop");
     assert_contains(&test.problems(), "`wharf backup status` shows the progress [db] [web]\n");
+}
+
+#[test]
+fn a_node_keeps_its_slot_of_a_global_service_when_it_gets_the_restored_volume_of_another_one() {
+    for lost in 1..=3 {
+        let mut test = Test::without_service();
+        test.run("apply # db mode=global volume=data");
+        test.set_up_backups();
+        let all = test.complete_tasks();
+        let others = |test: &Test| Vec::from_iter(test.writers().into_iter().filter(|it| it.node.0 != lost));
+        let before = others(&test);
+        test.lose(lost, 1);
+        let copies = ReportedCopies { state: &test.view().state, observed: &test.view().observed };
+        let recovery = Choice { all: &all, id: "", not_after: None }.for_host(copies, NodeId(lost));
+        let restores = recovery.restores(copies.state, RestoreCause::LostHost, None, &mut IdSource::new(1));
+        assert_eq!(restores.len(), 1);
+        test.change_backups(BackupChange::Restore { restores, lost: Some(NodeId(lost)) });
+        test.complete_tasks();
+        test.run("tick 10; obey; tick 10");
+        assert!(test.view().state.volumes().iter().all(|it| it.current.node.0 != lost));
+        assert_eq!((before.len(), others(&test)), (2, before), "n{lost} was lost");
+    }
 }
