@@ -187,7 +187,10 @@ impl<C: Codec> Manager<C> {
             self.reconcile(now, service);
         }
         anything |= self.advance_volumes(now) | self.rebalance_if_due(now) | self.spread_if_due(now);
-        if self.leader.placement.take_due() {
+        // After a restore, the first report of a node may add replicas that use its resources.
+        let is_reported = self.state.after_restore().unchecked.len()
+            == self.proposed_state().after_restore().unchecked.len();
+        if is_reported && self.leader.placement.take_due() {
             anything = true;
             self.place(now);
         }

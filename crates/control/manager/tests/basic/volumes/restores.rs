@@ -1,7 +1,7 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
 use data_planner::{Choice, Recovery};
-use model::{BackupSubject, IdSource, NodeId, RestoreCause};
+use model::{BackupSubject, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
 use store::{BackupChange, ReportedCopies};
 
 use super::{Test, assert_contains, data};
@@ -61,4 +61,30 @@ fn a_node_keeps_its_slot_of_a_global_service_when_it_gets_the_restored_volume_of
         assert!(test.view().state.volumes().iter().all(|it| it.current.node.0 != lost));
         assert_eq!((before.len(), others(&test)), (2, before), "n{lost} was lost");
     }
+}
+
+#[test]
+fn nothing_is_placed_on_a_returning_node_before_the_restored_state_has_its_replicas() {
+    let hello = format!("hello n1 memory=512Mi level={}", FeatureLevel::NEWEST.0);
+    let mut test = Test::without_service();
+    test.run(&format!("bye n1; {hello}; cordon # n2; cordon # n3; apply # web memory=200Mi"));
+    let backup = test.backup();
+    test.run("scale # web 2");
+    let running = test.view().state.replicas().map(|replica| RunningReplica {
+        id: replica.id,
+        service: replica.service.clone(),
+        slot: replica.slot,
+        revision: replica.revision,
+        volumes: Default::default(),
+        reserved: None,
+        reported: None,
+        images: Default::default(),
+    });
+    let running = running.collect();
+    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().running = Some(running);
+    test.script.cluster.restore(backup);
+    test.run("hello n2; hello n3; tick 200; apply # other memory=200Mi");
+    test.script.line(&hello, "hello");
+    let placed = test.view().state.replicas_on(NodeId(1)).map(|it| it.service.name.as_str());
+    assert_eq!(Vec::from_iter(placed), ["web", "web"]);
 }
