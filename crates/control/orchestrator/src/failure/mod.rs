@@ -175,7 +175,7 @@ fn failed_replica(draft: &Draft<'_>) -> Option<String> {
 
 /// Whether the rollout created the replica. Older ones are ignored, including those that seem to be created in the
 /// future because the cluster's time was set back.
-fn is_new(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
+pub(crate) fn is_new(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
     (draft.rollout.started_at..=draft.now).contains(&replica.created_at)
 }
 

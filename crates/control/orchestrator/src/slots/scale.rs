@@ -121,10 +121,9 @@ fn has_failed(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
 /// Whether a replica failed in an earlier attempt to roll out the same revision: it was never available, and ended or
 /// missed its deadline. The present attempt judges only the replicas that it created, so it would wait for this one.
 fn failed_in_earlier_attempt(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
-    // If the cluster's time was set back, the rollout seems to start in the future. Then the age of a replica says
-    // nothing.
-    let started_at = draft.rollout.started_at;
-    let is_older = started_at <= draft.now && replica.created_at < started_at;
+    // If the cluster's time was set back during the rollout, that seems to start in the future. Then the age of a replica
+    // says nothing.
+    let is_older = draft.rollout.started_at <= draft.now && !failure::is_new(draft, replica);
     let is_retried = draft.rollout.phase == RolloutPhase::Progressing && is_older;
     let min_ready = draft.service.spec.update.min_ready;
     let has_ended = replica.observed.is_some_and(|seen| {
