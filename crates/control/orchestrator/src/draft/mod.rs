@@ -110,6 +110,9 @@ impl<'a> Draft<'a> {
                 && slot_replica
                     .observed
                     .is_some_and(|seen| seen.instruction.halts() && !seen.failed_to_prepare());
+            slot_replica.has_open_instruction = slot_replica
+                .observed
+                .is_some_and(|seen| seen.instruction.number < service.instruction.number);
             slot_replica.may_be_upgrading = may_be_upgrading;
             if is_unproven && replica.revision == service.revision {
                 slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);

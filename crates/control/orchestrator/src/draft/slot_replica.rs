@@ -32,6 +32,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) ended_early: bool,
     /// A user has stopped or paused the service, and the node keeps the replica in that state.
     pub(crate) is_halted: bool,
+    /// The node has not carried out the last instruction, which may start the replica again although it has ended.
+    pub(crate) has_open_instruction: bool,
     /// The port of a route at which a replica of an unproven revision does not listen. It is not available then.
     pub(crate) closed_port: Option<u16>,
     /// See [`Observations::may_be_upgrading`].
@@ -69,6 +71,7 @@ impl<'a> SlotReplica<'a> {
             has_discarded_copy: false,
             ended_early: false,
             is_halted: false,
+            has_open_instruction: false,
             closed_port: None,
             may_be_upgrading: false,
         }
@@ -99,6 +102,7 @@ impl<'a> SlotReplica<'a> {
             has_discarded_copy: false,
             ended_early: false,
             is_halted: false,
+            has_open_instruction: false,
             closed_port: None,
             may_be_upgrading: false,
         }
@@ -120,6 +124,11 @@ impl<'a> SlotReplica<'a> {
     /// Whether all processes of the replica have ended. `false` without a report.
     pub(crate) fn has_ended(&self) -> bool {
         self.observed.is_some_and(Observed::has_ended)
+    }
+
+    /// Whether the replica has ended, and no instruction on its way to the node can start it again.
+    pub(crate) fn stays_ended(&self) -> bool {
+        self.has_ended() && (!self.has_open_instruction || self.is_gone())
     }
 
     /// Whether nothing of the replica is left on any node.

@@ -30,7 +30,7 @@ pub(crate) fn is_vacated(draft: &Draft<'_>, slot: Slot) -> bool {
     let is_out_of_the_way = |replica: &SlotReplica<'_>| {
         let is_given_up = !replica.is_kept() && (replica.eviction.is_lost() || replica.has_discarded_copy);
         let may_return = replica.eviction.is_lost() && failback::awaited_until(draft, replica).is_some();
-        replica.has_ended() || replica.desired == Desired::Prepared || is_given_up || may_return
+        replica.stays_ended() || replica.desired == Desired::Prepared || is_given_up || may_return
     };
     draft.slot(slot).iter().all(is_out_of_the_way)
 }

@@ -147,6 +147,12 @@ impl Script {
                 self.user(Command::ClearNamespace { name, is_expired: false, at });
             }
             ["promote", service] => self.cluster.promote(&key(service)),
+            ["restart", service] => {
+                let restart = model::Instruction::of(model::Operation::Restart);
+                let restart =
+                    restart.after(self.cluster.service(&key(service)).instruction, self.cluster.now);
+                self.cluster.steps(&key(service), vec![Step::Instruct(restart)]);
+            }
             ["abort", service] => self.cluster.abort(&key(service)),
             ["pause", service] => self.cluster.steps(&key(service), vec![Step::PauseByUser]),
             [verb @ ("stop" | "start" | "signal"), service] => {
