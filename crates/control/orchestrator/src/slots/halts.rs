@@ -28,9 +28,14 @@ pub(crate) fn plan(draft: &mut Draft<'_>) {
 /// If a signal has ended a replica, returns the time until which it can end the others.
 pub(crate) fn end_of_signal(draft: &Draft<'_>) -> Option<Timestamp> {
     let Service { instruction, spec, .. } = draft.service;
-    let has_ended_one = matches!(instruction.operation, Operation::Signal(_))
-        && draft.replicas().any(|replica| was_ended(draft, replica));
-    has_ended_one.then(|| Timestamp(instruction.number) + Instruction::signal_effect(&spec.template))
+    let Operation::Signal(_) = instruction.operation else { return None };
+    // The number of an instruction is its time, unless the cluster's time was set back.
+    let sent_before = |replica: &SlotReplica<'_>| {
+        let exit = replica.observed.and_then(|seen| seen.containers.last()?.last_exit.as_ref());
+        exit.map_or(instruction.number, |exit| exit.at.0.min(instruction.number))
+    };
+    let sent = draft.replicas().filter(|replica| was_ended(draft, replica)).map(sent_before).min()?;
+    Some(Timestamp(sent) + Instruction::signal_effect(&spec.template))
 }
 
 fn was_ended(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {

@@ -264,6 +264,7 @@ pub(crate) fn stopped(seen: &mut Observed, now: Timestamp) {
     prepared(seen, now);
     unready(seen, now);
     seen.containers[0].state = ContainerState::Waiting;
+    seen.containers[0].last_exit = Some(exit(0, now));
     seen.instruction = model::Instruction::of(model::Operation::Stop);
 }
 
