@@ -95,7 +95,10 @@ impl State {
 /// Returns the steps that keep a state from repeating runs after it was restored at the time of day `now`. The cluster
 /// that it was copied from may have continued.
 pub fn steps_after_restore(state: &State, service: &Service, now: Timestamp) -> Vec<Step> {
-    let halted = service.runs.active().map(|run| RunStep::Halt { run: run.number, halt: Halt::Restored });
+    // A run that has ended still has an attempt on a node that was down.
+    let has_attempts = |run: &Run| state.replicas_of(&service.key).any(|one| one.run == Some(run.number));
+    let halted = service.runs.iter().filter(|run| run.end.is_none() || has_attempts(run));
+    let halted = halted.map(|run| RunStep::Halt { run: run.number, halt: Halt::Restored });
     let schedule = service.spec.schedule().filter(|schedule| !schedule.is_suspended).map(|_| {
         let skipped =
             "the cluster was restored; scheduled times before that are skipped, because they may have run";

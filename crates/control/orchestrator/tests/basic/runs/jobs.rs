@@ -169,6 +169,21 @@ fn a_restored_state_gives_an_active_run_no_further_attempt() {
 }
 
 #[test]
+fn a_restored_state_does_not_rule_out_the_start_of_an_attempt_on_a_lost_node() {
+    let mut work = on_request(JobSpec::default());
+    let id = work.attempts()[0];
+    work.lose_node_of(id);
+    assert_eq!(work.results(), ["unknown"]);
+    let may_have_started = |work: &Workload| {
+        work.cluster.state.attempt_rules(work.cluster.state.replica(id).unwrap()).unwrap().may_have_started
+    };
+    assert!(!may_have_started(&work));
+    let cluster = &work.cluster;
+    work.commit(store::steps_after_restore(&cluster.state, cluster.service(&work.key), cluster.now));
+    assert!(may_have_started(&work));
+}
+
+#[test]
 fn keeps_the_newest_runs_and_the_last_success() {
     let mut work = on_request(JobSpec::default());
     work.finish(0);
