@@ -208,7 +208,7 @@ impl State {
     }
 
     /// Returns the failover of a service. A deploy that removes it and is rolled back leaves it in force.
-    fn service_failover(&self, service: &Service) -> Option<model::Failover> {
+    pub(crate) fn service_failover(&self, service: &Service) -> Option<model::Failover> {
         service.spec.template.failover.or_else(|| self.target_template(service)?.failover)
     }
 

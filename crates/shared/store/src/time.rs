@@ -28,7 +28,9 @@ impl State {
     /// Returns whether the state contains a deadline after `now`: of a rollout, a release, a lost node or a drain.
     pub fn counts_down(&self, now: Timestamp) -> bool {
         let waits = |service: &Service| {
-            service.spec.node_loss.replace_after.max(self.recover_after(service).unwrap_or_default())
+            // A failover waits for its whole time, however soon a node counts as lost.
+            let recovery = self.recover_after(service).max(self.service_failover(service).map(|it| it.after));
+            service.spec.node_loss.replace_after.max(recovery.unwrap_or_default())
         };
         let replaces_later = self.services.values().map(|service| waits(service)).max();
         let may_return = |since: Timestamp| replaces_later.is_some_and(|after| since + after > now);

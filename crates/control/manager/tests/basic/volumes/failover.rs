@@ -1,8 +1,8 @@
 //! Projects with `failover`, and the placement of volumes that depend on each other.
 
 use manager::host_loss::{self, Facts};
-use model::{BackupSubject, Desired, FeatureLevel, NodeId, Timestamp};
-use store::BackupChange;
+use model::{BackupSubject, Desired, Disk, FeatureLevel, Millis, NodeId, Timestamp, Version};
+use store::{BackupChange, Command, NodeChange};
 
 use super::{Test, assert_contains, data};
 use crate::{script::Script, spec::key};
@@ -342,4 +342,17 @@ fn new_volumes_of_dependent_services_share_a_node_if_it_has_room() {
     let mut test = cluster();
     test.run("apply # db volume=a + app volume=b");
     assert!(matches!(volume_nodes(&test)[..], [a, b] if a != b), "{:?}", volume_nodes(&test));
+}
+
+#[test]
+fn the_time_is_not_set_while_a_failover_waits_although_nodes_are_lost_sooner_than_usual() {
+    let mut state = deployed("db volume=data failover=600s").backup();
+    let at = state.latest();
+    let change = NodeChange::Disk { failed: Some(Disk::Volumes) };
+    let sooner = Command::Configure { node_lost_after: Millis::from_secs(5), at };
+    for command in [sooner, Command::Node { node: NodeId(1), change, at }] {
+        state.apply(Version(state.version().0 + 1), command).unwrap();
+    }
+    assert!(state.counts_down(at + Millis::from_secs(599)));
+    assert!(!state.counts_down(at + Millis::from_secs(610)));
 }
