@@ -280,7 +280,9 @@ impl State {
     pub fn may_return_to(&self, replica: &Replica, node: &Node, now: Timestamp) -> bool {
         let follows_transfer = self.transfer_for(replica).is_some_and(|transfer| {
             let TransferPhase::Failed { at: failed_at, .. } = transfer.phase else { return false };
-            !matches!(node.scheduling, Scheduling::Cordoned { since, .. } if since > failed_at)
+            // A cordon that seems to be in the future is from before the cluster's time was set back.
+            let is_earlier = |since| since > now && self.level() >= FeatureLevel::GOVERNING_RELEASES;
+            !matches!(node.scheduling, Scheduling::Cordoned { since, .. } if since > failed_at && !is_earlier(since))
                 && self.volumes.sources(transfer).any(|volume| volume.current.node == node.info.id)
         });
         let follows_reboot = node.reboot == Some(Reboot::Over)

@@ -313,6 +313,17 @@ fn keeps_earlier_copies_for_a_day_of_true_time_if_the_clock_jumps() {
 }
 
 #[test]
+fn runs_on_its_cordoned_source_again_although_the_time_was_set_back_before_the_move() {
+    let mut test = Test::new("");
+    test.script.cluster.advance_at_once(Millis::from_secs(200_000));
+    let source = test.volume().current;
+    test.run("tick; cordon # n1; wall 1 -1h; tick 50");
+    test.set_last_pass(2, LastPass::Fails);
+    test.move_to(2);
+    assert_eq!(test.writers(), [source]);
+}
+
+#[test]
 fn runs_on_the_source_again_if_the_last_pass_fails_or_is_cancelled() {
     for last_pass in [LastPass::Fails, LastPass::Hangs] {
         let mut test = Test::new("");
