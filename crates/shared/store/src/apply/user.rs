@@ -111,7 +111,10 @@ impl State {
         }
         // The leader returns to an older image with newer secrets. That image must not migrate the newer data.
         let is_return = apply.release.is_none() && self.is_being_taken_back(&key);
-        let is_migrated = is_return || baseline(&service) == Some(revision);
+        // If its own migration has never succeeded, it still needs that.
+        let lacks_run =
+            service.rollout.awaited_run.is_some() && self.level >= FeatureLevel::GOVERNING_RELEASES;
+        let is_migrated = is_return && !lacks_run || baseline(&service) == Some(revision);
         if !keeps_run {
             next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
         }
