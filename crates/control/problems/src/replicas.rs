@@ -138,10 +138,14 @@ impl Workload<'_> {
 
     fn replacement(&self, failure: &Event) -> Option<Problem> {
         let EventKind::ReplicaFailed { replica, reason, .. } = &failure.kind else { return None };
-        let (RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. }) =
-            self.service.rollout.phase
-        else {
-            return None;
+        let ignores_failures = self.service.spec.update.on_failure == model::OnFailure::Continue;
+        let at = match self.service.rollout.phase {
+            RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. } => at,
+            RolloutPhase::Progressing if ignores_failures => self.service.rollout.started_at,
+            // The result of the rollout tells of its failures.
+            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {
+                return None;
+            }
         };
         let reason = format!("{reason}, and was replaced{}", self.after_change(self.service.revision));
         let problem = self.problem(ProblemKind::CrashLoop, self.severity(), reason);
