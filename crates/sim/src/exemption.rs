@@ -41,12 +41,18 @@ pub enum Exemption {
     ZonePausedAfterRestore,
     /// A restored state does not know the last data of a volume whose transfer has failed, so its service waits for a user.
     CopyUnknownAfterRestore,
-    /// The recovery of a host announces that a folder without a backup begins again without data, on another node.
+    /// The recovery of a host or a cluster announces that a folder without a backup begins again without data, on another node.
     FolderGivenUp,
     /// The restore of a group gives a member on a drained or lost node a new volume instead of an empty copy.
     MemberDisplacedByRestore,
     /// A service fails on its way back too, and returns to the failed release, which still serves. The release is `stuck`.
     FailedWayBack,
+    /// A member that is being stopped wins an election. Clients stay with its predecessor until the next one.
+    StoppingPrimary,
+    /// A restore waits, because its node does not work, or because room or placement rules exclude all nodes.
+    NoNodeForRestore,
+    /// A user has started a replica that had ended, whose resources another one has got in the meantime.
+    StartedInPlace,
 }
 
 impl Exemption {
@@ -72,7 +78,10 @@ impl Exemption {
             | Exemption::CopyUnknownAfterRestore
             | Exemption::FolderGivenUp
             | Exemption::MemberDisplacedByRestore
-            | Exemption::FailedWayBack => 5,
+            | Exemption::FailedWayBack
+            | Exemption::StartedInPlace
+            | Exemption::NoNodeForRestore
+            | Exemption::StoppingPrimary => 5,
         }
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Host {
     /// Endpoints that do not serve, with the time since when.
     pub(crate) not_serving: BTreeMap<SocketAddrV4, Timestamp>,
     ever_started: BTreeSet<ContainerId>,
+    /// The replicas whose end the node has reported, which frees their resources.
+    pub(crate) reported_ended: BTreeSet<ReplicaId>,
     number: u8,
     next_address: u16,
     next_pid: u32,
@@ -90,6 +92,7 @@ impl Host {
             lapses: Vec::new(),
             not_serving: BTreeMap::new(),
             ever_started: BTreeSet::new(),
+            reported_ended: BTreeSet::new(),
             number: index as u8 + 1,
             next_address: 1,
             next_pid: 100,

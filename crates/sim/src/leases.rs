@@ -122,11 +122,13 @@ impl World {
                 && other.template.main.env.get("WHARF_RUN") == assignment.template.main.env.get("WHARF_RUN")
         };
         let is_rival = |at, other: &ContainerId| {
-            other.replica != id.replica && !self.is_lost_in_restore(at, other.replica)
+            other.replica != id.replica
+                && !self.is_lost_in_restore(at, other.replica)
+                && !self.precedes_adoption(id.replica, other.replica)
         };
         let rival = self.nodes.iter().enumerate().find_map(|(at, node)| {
             let (other, _) =
-                node.host.running().find(|(other, process)| is_rival(at, other) && is_other(process))?;
+                node.host.running().find(|(other, process)| is_other(process) && is_rival(at, other))?;
             Some(format!("{other} runs on node {at}"))
         });
         if let Some(rival) = rival {

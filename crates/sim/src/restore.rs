@@ -3,6 +3,8 @@
 //! A restore takes the control plane back in time, while nodes keep their processes and their data. The checkers of the
 //! log and of the history begin again with the state of the backup. Those of volumes and runs continue.
 
+use std::collections::BTreeSet;
+
 use consensus::{HardState, Recovered};
 use manager::force_new_cluster::single_member_snapshot;
 use model::{Member, MemberId, MemberPart, ReplicaId};
@@ -30,6 +32,12 @@ pub(crate) struct Backups {
     pub(crate) due_after_run_changes: Option<u32>,
     /// The server that was restored from the backup. All servers before it are lost.
     pub(crate) restored_server: Option<usize>,
+    /// The replicas that were running at the restore, and that the backup does not have.
+    unknown: BTreeSet<ReplicaId>,
+    /// The replicas of the restored backup.
+    known: BTreeSet<ReplicaId>,
+    /// Its volumes.
+    pub(crate) volumes: BTreeSet<model::VolumeKey>,
 }
 
 impl Backups {
@@ -125,7 +133,20 @@ impl World {
             )
     }
 
+    /// Whether a restored cluster may have told a replica of its backup to run before it learned of another one.
+    pub(crate) fn precedes_adoption(&self, starting: ReplicaId, other: ReplicaId) -> bool {
+        let is_stored = self.backups.known.contains(&starting);
+        self.cx.exempts(
+            Exemption::ReplicaUnknownAfterRestore,
+            is_stored && self.backups.unknown.contains(&other),
+        )
+    }
+
     fn restart_checkers(&mut self, state: &State) {
+        let running = self.nodes.iter().flat_map(|node| node.host.running()).map(|(id, _)| id.replica);
+        self.backups.unknown = running.filter(|id| state.replica(*id).is_none()).collect();
+        self.backups.known = state.replicas().map(|replica| replica.id).collect();
+        self.backups.volumes = state.volumes().iter().map(|volume| volume.key.clone()).collect();
         self.history.check_linearizable(&mut self.cx);
         self.history = History::beginning_with(state);
         self.logs = Logs::default();

@@ -267,7 +267,7 @@ impl World {
             }
             Effect::CloseSession { session, reason } => {
                 self.cx.log(format_args!("server {server}: closes session {}: {reason}", session.0));
-                self.cut(session);
+                self.close(session);
             }
             Effect::Snapshot { meta, state } => self.begin_snapshot(server, meta, state),
             Effect::Publish(view) => {

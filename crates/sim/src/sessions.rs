@@ -1,7 +1,10 @@
 //! The sessions between agents and servers. Messages are delayed but stay in order. A session can be cut at any time,
 //! which loses all messages in transit. Both sides notice this later, or learn it from a new session.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use agent_core::Event as AgentEvent;
 use manager::{Event, Hello, Report, SessionId};
@@ -23,6 +26,8 @@ const OPENING_FOR: Millis = Millis(300);
 pub(crate) struct Sessions {
     last: u64,
     links: BTreeMap<SessionId, Link>,
+    /// The nodes that dial the leader next.
+    redirected: BTreeSet<usize>,
 }
 
 #[derive(Debug)]
@@ -46,7 +51,7 @@ impl World {
         if self.nodes[node].agent_of(incarnation).is_none_or(|agent| agent.session.is_some()) {
             return;
         }
-        let Some(server) = self.server_to_dial().filter(|_| !unreachable) else {
+        let Some(server) = self.server_to_dial(node).filter(|_| !unreachable) else {
             return self.cx.after_between(100, 1_000, SimEvent::AgentConnects { node, incarnation });
         };
         let Some(agent) = self.nodes[node].agent_of(incarnation) else { return };
@@ -96,7 +101,7 @@ impl World {
     }
 
     /// Selects a running server: usually the one that another server considers the leader.
-    fn server_to_dial(&mut self) -> Option<usize> {
+    fn server_to_dial(&mut self, node: usize) -> Option<usize> {
         let up: Vec<usize> = (0..self.servers.len()).filter(|&at| self.servers[at].is_up()).collect();
         if up.is_empty() {
             return None;
@@ -104,7 +109,8 @@ impl World {
         let first = self.cx.random.pick(&up);
         let leader = self.servers[first].published.as_ref().and_then(|view| view.leader);
         let leader = leader.and_then(|id| up.iter().copied().find(|&at| self.servers[at].member == id));
-        Some(leader.filter(|_| !self.cx.random.one_in(4)).unwrap_or(first))
+        let knows_leader = self.sessions.redirected.remove(&node) || !self.cx.random.one_in(4);
+        Some(leader.filter(|_| knows_leader).unwrap_or(first))
     }
 
     pub(crate) fn report(&mut self, node: usize, mut report: Report) {
@@ -126,6 +132,9 @@ impl World {
                 seen.phase = if seen.phase == Phase::Failed { Phase::Completed } else { seen.phase };
             }
         }
+        let ended =
+            report.observed.iter().filter(|seen| matches!(seen.phase, Phase::Completed | Phase::Failed));
+        self.nodes[node].host.reported_ended.extend(ended.map(|seen| seen.replica));
         report.sent_at = Some(self.nodes[node].clock.shows(self.cx.now));
         let Some(session) = self.nodes[node].agent.as_ref().and_then(|agent| agent.session) else { return };
         let opened_at = self.sessions.links.get(&session).map(|link| link.opened_at).unwrap_or_default();
@@ -285,6 +294,14 @@ impl World {
         self.cx.log(format_args!("session {} is cut", session.0));
         self.cx.after_between(0, 3_000, SimEvent::ServerNotices { session });
         self.cx.after_between(0, 3_000, SimEvent::AgentNotices { session });
+    }
+
+    /// Closes a session on the server's request. The agent learns of that at once, with the name of the leader.
+    pub(crate) fn close(&mut self, session: SessionId) {
+        let Some(link) = self.sessions.links.get(&session).filter(|link| !link.is_cut) else { return };
+        self.sessions.redirected.insert(link.node);
+        self.cx.after_between(1, 50, SimEvent::AgentNotices { session });
+        self.cut(session);
     }
 
     pub(crate) fn cut_all(&mut self, server: usize) {

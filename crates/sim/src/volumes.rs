@@ -61,7 +61,7 @@ pub(crate) struct Volumes {
     replaced: BTreeSet<VolumeKey>,
     /// Copies that the cluster itself has replaced by a backup. Nothing may write to them any more.
     fenced: BTreeSet<CopyId>,
-    /// The volumes without a backup that the recovery of their host has removed.
+    /// The volumes without a backup that the recovery of their host or cluster has removed.
     given_up: BTreeSet<VolumeKey>,
     /// Copies whose deletion a user has asked for.
     released: BTreeSet<CopyId>,
@@ -103,7 +103,8 @@ impl Volumes {
 
     /// Lets an empty copy take the place of the earlier one. Only a member that is told to join may begin without data.
     fn fill_from_members(&mut self, volume: &VolumeKey, id: CopyId) {
-        if self.copies.get(&id).is_some_and(|directory| directory.content.is_none()) {
+        let is_empty = self.copies.get(&id).is_some_and(|directory| directory.content.is_none());
+        if is_empty && !self.abandoned.contains(&id) {
             self.abandoned.extend(self.written.remove(volume).map(|(_, earlier)| earlier));
         }
     }
@@ -191,8 +192,11 @@ impl World {
                     format!("{id} on node {node}"),
                 );
             }
-            let is_left_over = self.volumes.abandoned.contains(copy) && !self.is_wanted(id.replica);
-            let is_checked = !self.volumes.forked.contains(volume) && !is_left_over;
+            let is_left_over = self.volumes.abandoned.contains(copy)
+                && (!self.is_wanted(id.replica) || self.connected_server(node, Millis::ZERO).is_none());
+            // A returning replica may still have older data of a volume that was given up with another host.
+            let is_remnant = last.is_none() && self.volumes.given_up.contains(volume);
+            let is_checked = !self.volumes.forked.contains(volume) && !is_left_over && !is_remnant;
             if is_checked && has != last {
                 let detail = format!("{id} on node {node}: copy {copy} of {volume} has {has:?} of {last:?}");
                 self.cx.violate("replicas start with all data", detail);
@@ -226,12 +230,18 @@ impl World {
     }
 
     /// Whether a restored cluster had no chance to keep a node away from the outdated data of a volume: the node knows of
-    /// no newer copy, and the nodes that do have not reported it in time.
+    /// no newer copy, and the nodes that do have not reported it in time. Of a volume that the backup lacks, it
+    /// learns only from the node with the data.
     fn could_not_know(&self, node: usize, volume: &VolumeKey) -> bool {
         let is_heard = |node: usize| self.connected_server(node, REACTION).is_some();
-        let was_reported =
-            (0..self.nodes.len()).any(|other| self.volumes.is_witness(other, volume) && is_heard(other));
-        let could_know = self.volumes.is_witness(node, volume) || was_reported && is_heard(node);
+        let holder = self.volumes.written.get(volume).and_then(|(_, id)| self.volumes.copies.get(id));
+        let is_witness = |node: usize| {
+            let counts =
+                self.backups.volumes.contains(volume) || holder.is_some_and(|copy| copy.node == node);
+            counts && self.volumes.is_witness(node, volume)
+        };
+        let was_reported = (0..self.nodes.len()).any(|other| is_witness(other) && is_heard(other));
+        let could_know = is_witness(node) || was_reported && is_heard(node);
         self.backups.was_restored() && !could_know
     }
 

@@ -8,6 +8,7 @@ use model::{Assignment, Desired, Exit, ExitCause, Millis, Phase, ReplicaId};
 use super::{BalancerUpdate, Node};
 
 use crate::{
+    Exemption,
     behaviour::{Behaviour, Lifecycle},
     bug::Bug,
     host::Process,
@@ -161,7 +162,12 @@ impl World {
         }
         let host = &self.nodes[node].host;
         let is_accounted = host.running().all(|(other, _)| !self.is_lost_in_restore(node, other.replica));
-        let has_room = || if is_accounted { host.has_room(&id, &assignment.template) } else { Ok(()) };
+        let has_returned = host.reported_ended.contains(&id.replica)
+            || host.running().any(|(other, _)| host.reported_ended.contains(&other.replica));
+        let has_room = || match host.has_room(&id, &assignment.template) {
+            Err(_) if !is_accounted || self.cx.exempts(Exemption::StartedInPlace, has_returned) => Ok(()),
+            result => result,
+        };
         if let Err(detail) = host.may_start(&id).and_then(|()| has_room()) {
             self.cx.violate("containers start only once, alone and with enough resources", detail);
         }

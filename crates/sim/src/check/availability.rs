@@ -26,7 +26,7 @@ impl World {
             self.check_recovery_time(decider, &before, &command);
             self.stages.note_released(&before);
             let index = at.index;
-            if let Command::Progress { service, steps, .. } = &command {
+            if let Command::Progress { service, steps, at: time, .. } = &command {
                 let steps_said = Steps(steps);
                 self.cx.log(format_args!("server {server}: decides at {index} for {service}: {steps_said}"));
                 if let Some(service) = before.service(service) {
@@ -38,7 +38,7 @@ impl World {
                 }
                 for step in steps {
                     if let Step::Repair { slot, .. } = step {
-                        self.check_repair(at.term, &before, service, *slot);
+                        self.check_repair(at.term, &before, service, *slot, *time);
                     }
                 }
             } else {

@@ -60,9 +60,21 @@ impl World {
             Some((rule, why)) => {
                 self.convergence.since = None;
                 if now.since(self.plan.calm_at) > CONVERGENCE_TIMEOUT {
+                    self.log_rollouts();
                     self.cx.violate(rule, why);
                 }
             }
+        }
+    }
+
+    /// The cause of a wait is often in another service than the one that a violation names.
+    pub(crate) fn log_rollouts(&mut self) {
+        let Some(view) = self.leading().and_then(|leader| self.servers[leader].published.as_ref()) else {
+            return;
+        };
+        for service in view.state.services() {
+            let (key, rollout) = (&service.key, &service.rollout);
+            self.cx.log(format_args!("{key} has {rollout:?}, and waits on {:?}", view.waiting_on(key)));
         }
     }
 
@@ -249,9 +261,12 @@ impl World {
                 let phase = node.ledger.get(id).map(|record| record.phase);
                 let service = view.state.service(&replica.service)?;
                 let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
+                let awaits_its_turn = replica.revision != service.revision
+                    && service.spec.update.on_failure == model::OnFailure::Continue;
                 if phase == Some(Phase::Failed)
                     && !is_paused
                     && !service.spent_slots().contains_key(&replica.slot)
+                    && !self.cx.exempts(Exemption::EndlessRollout, awaits_its_turn)
                 {
                     return Some(format!("{id} has failed and is not replaced"));
                 }

@@ -224,7 +224,8 @@ fn new_transfer(before: &State, state: &State, volume: &VolumeKey) -> Option<Tra
 fn is_taken_back(state: &State, service: &Service) -> bool {
     let history = Vec::from_iter(state.history().map(|entry| &**entry));
     let way = service.way_back(&history);
-    let Some(release) = way.iter().find(|it| it.is_default()).map(|it| it.record) else { return false };
+    let Some(change) = way.iter().find(|it| it.is_default()) else { return false };
+    let release = change.record;
     let Some(earlier) = release.from.and_then(|from| state.revision(&service.key, from)) else {
         return false;
     };
@@ -235,6 +236,12 @@ fn is_taken_back(state: &State, service: &Service) -> bool {
     // Later values of secrets stay, in a revision of their own.
     let bare =
         |number| state.revision(&service.key, number).map(|it| model::rollout::without_secrets(&it.template));
+    // A repeated undo leaves a service alone that a user has returned even further.
+    let mut further =
+        state.revisions(&service.key).filter(|it| it.number < earlier.number && change.is_back());
+    if further.any(|it| bare(service.revision) == bare(it.number)) {
+        return true;
+    }
     let mut targets = [earlier].into_iter().chain(last_stable);
     targets.any(|it| bare(service.revision) == bare(it.number) && has_settings || service.was_script(it))
         || !service.spent_slots().is_empty()

@@ -109,14 +109,17 @@ impl World {
 
     /// Whether a backup of each volume of the database has begun after the end of its last process.
     fn is_last_backup_complete(&self, node: usize) -> bool {
-        let (Some((view, _)), Some(key)) = (self.leaders_view(), &self.plan.database) else { return false };
+        let (Some((view, now)), Some(key)) = (self.leaders_view(), &self.plan.database) else { return false };
         let id = self.nodes[node].info.id;
         let mut there = view.state.volumes().iter().filter(|volume| volume.current.node == id);
         view.state.replicas_on(id).all(|replica| replica.service != *key)
             && there.all(|volume| {
                 let ended = self.volumes.last_write(volume.current.id).map(|at| at + Millis::from_secs(3));
+                // The command also waits until the cluster knows that.
+                let copies = store::ReportedCopies { state: &view.state, observed: &view.observed };
+                let is_known = data_planner::losses::backup_age(copies, volume, now) == Some(Millis::ZERO);
                 view.state.failover_of(&volume.key).is_none()
-                    || ended.is_some() && self.backed_up_at(&view.state, &volume.key) > ended
+                    || is_known && ended.is_some() && self.backed_up_at(&view.state, &volume.key) > ended
             })
     }
 

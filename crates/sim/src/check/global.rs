@@ -60,6 +60,10 @@ fn replicas_on(node: &Node, service: &Service) -> usize {
 fn expected(state: &State, node: &Node, service: &Service) -> RangeInclusive<usize> {
     let Some(stored) = state.node(node.info.id) else { return 0..=0 };
     let (has_started, most) = match service.rollout.phase {
+        // A node that has missed the rollout keeps its replica while the successor fails.
+        RolloutPhase::Completed { .. } if !Behaviour::of(&service.spec.template.main).converges() => {
+            (true, 2)
+        }
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => (true, 1),
         // A rollout that cannot end may have a successor beside a replica, and may not be allowed to start any.
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {

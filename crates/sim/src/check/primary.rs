@@ -4,7 +4,7 @@
 use model::{Desired, Millis, ReplicaId, Service, StopReason, Timestamp};
 use store::{State, Step};
 
-use crate::{plan::DATABASE, world::World};
+use crate::{Exemption, plan::DATABASE, world::World};
 
 /// The time within which a leader learns of a new primary: a probe and a report.
 const NOTICED_WITHIN: Millis = Millis(10_000);
@@ -13,6 +13,8 @@ const NOTICED_WITHIN: Millis = Millis(10_000);
 const ELECTION_AFTER: Millis = Millis(4_000);
 /// The time for which a deposed primary keeps its role after the partition. The engine lets it acknowledge no write.
 const STEPS_DOWN_AFTER: Millis = Millis(10_000);
+/// The time for which a member that has stepped down catches up, before it can be elected again.
+const REJOINS_AFTER: Millis = Millis(6_000);
 /// The time within which connected nodes follow an election: a probe, a report, and an update of the directory.
 const FOLLOWED_WITHIN: Millis = Millis(5_000);
 
@@ -24,6 +26,8 @@ pub(crate) struct Primary {
     missed_since: Option<Timestamp>,
     /// Its predecessor, which was cut off and still claims the role.
     deposed: Option<ReplicaId>,
+    /// The last member that has stepped down, and the time of that.
+    stepped_down: Option<(ReplicaId, Timestamp)>,
 }
 
 impl Primary {
@@ -44,13 +48,17 @@ impl World {
                     .then_some(node.unreachable_until)
             })
         };
-        let Primary { elected, missed_since, deposed } = &mut self.primary;
-        deposed.take_if(|id| cut_off_until(*id).is_none_or(|until| until + STEPS_DOWN_AFTER <= now));
+        let Primary { elected, missed_since, deposed, stepped_down } = &mut self.primary;
+        let steps_down =
+            deposed.take_if(|id| cut_off_until(*id).is_none_or(|until| until + STEPS_DOWN_AFTER <= now));
+        *stepped_down = steps_down.map(|id| (id, now)).or(*stepped_down);
+        let is_behind = *deposed == Some(member)
+            || stepped_down.is_some_and(|(id, at)| id == member && now < at + REJOINS_AFTER);
         elected.take_if(|(id, _)| cut_off_until(*id).is_none());
         let is_missed = elected.is_some_and(|(id, _)| cut_off_until(id) > Some(now));
         *missed_since = is_missed.then(|| missed_since.unwrap_or(now));
         let is_vacant = elected.is_none() || missed_since.is_some_and(|since| since + ELECTION_AFTER <= now);
-        if is_vacant && *deposed != Some(member) && cut_off_until(member).is_some_and(|until| until <= now) {
+        if is_vacant && !is_behind && cut_off_until(member).is_some_and(|until| until <= now) {
             *deposed = elected.replace((member, now)).map(|(id, _)| id).or(*deposed);
             *missed_since = None;
             self.cx.log(format_args!("{member} is elected; {deposed:?} still claims the role"));
@@ -61,7 +69,8 @@ impl World {
     pub(super) fn check_primary_is_last(&mut self, before: &State, service: &Service, steps: &[Step]) {
         let Some((primary, since)) = self.primary.elected else { return };
         let is_replaced = |step: &Step| matches!(step, Step::Stop { id, reason: StopReason::Replaced { .. } } if *id == primary);
-        if !steps.iter().any(is_replaced) || self.cx.now.since(since) < NOTICED_WITHIN {
+        let runs = self.nodes.iter().any(|node| node.host.main_of(primary).is_some());
+        if !steps.iter().any(is_replaced) || !runs || self.cx.now.since(since) < NOTICED_WITHIN {
             return;
         }
         let mut others = before.replicas_of(&service.key).filter(|other| other.id != primary);
@@ -90,6 +99,9 @@ impl World {
         let is_heard =
             |node| self.connected_server(node, FOLLOWED_WITHIN).is_some_and(|(at, _)| at == leader);
         let is_known = since + FOLLOWED_WITHIN <= self.cx.now && is_heard(its_node) && is_heard(node);
-        (is_known && self.nodes[node].host.sends_to(*address)).then_some(deposed)
+        let stored = self.logs.state_at(self.agreement.newest())?.replica(elected);
+        let is_stopping = stored.is_none_or(|member| member.desired == Desired::Stopped);
+        let is_wrong = is_known && self.nodes[node].host.sends_to(*address);
+        (is_wrong && !self.cx.exempts(Exemption::StoppingPrimary, is_stopping)).then_some(deposed)
     }
 }

@@ -26,14 +26,26 @@ const REPLACEMENT: Millis = Millis::from_secs(45);
 
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
+    /// Whether any release has succeeded.
+    has_succeeded: bool,
     /// The paths that have worked, with the node of the client.
     working: BTreeSet<(usize, &'static str)>,
     /// The commits of atomic releases with a failed rollout, and the time of the first failure.
     failed: BTreeMap<String, Timestamp>,
     /// The commits whose latest release was taken back.
     taken_back: BTreeSet<String>,
+    /// The services that `rollout undo` of the service itself has returned to an earlier secret.
+    with_earlier_secret: BTreeSet<ServiceKey>,
     /// The time at which a host was lost, and the number of working replicas of each service until then.
     loss: Option<(Timestamp, BTreeMap<ServiceKey, usize>)>,
+}
+
+fn secret(state: &State) -> Option<model::ContentId> {
+    state.value_sets().get(&team::secret()).map(|set| set.content)
+}
+
+fn used_secret(state: &State, service: &Service) -> Option<model::ContentId> {
+    state.revision(&service.key, service.revision)?.template.value_refs().next()?.content
 }
 
 fn variable<'a>(template: &'a ReplicaTemplate, name: &str) -> &'a str {
@@ -60,7 +72,10 @@ impl World {
             None => self.check_paths(),
             Some((at, before)) if self.cx.now >= *at + REPLACEMENT => {
                 let now = self.working_replicas();
-                if let Some((key, had)) = before.iter().find(|(key, had)| now.get(*key) < Some(*had)) {
+                let state = self.logs.state_at(self.agreement.newest());
+                let wanted = |key| Some(state?.service(key)?.wanted() as usize);
+                let lacks = |key, had: usize| now.get(key) < Some(&had.min(wanted(key).unwrap_or(had)));
+                if let Some((key, had)) = before.iter().find(|(key, had)| lacks(*key, **had)) {
                     let detail = format!("{key} had {had} working replicas, and has {:?}", now.get(key));
                     self.cx.violate("a lost host's replicas are replaced", detail);
                 }
@@ -85,7 +100,11 @@ impl World {
         program.runs() && !program.is_ending && program.lifecycle.is_ready(self.cx.calm, self.cx.now)
     }
 
+    /// The promise begins with the first release that succeeds. The way back from an earlier one deletes the site.
     fn check_paths(&mut self) {
+        if !self.promises.has_succeeded {
+            return;
+        }
         for node in 0..self.nodes.len() {
             for path in team::PATHS {
                 match self.visit(node, path) {
@@ -139,6 +158,7 @@ impl World {
         };
         for release in state.releases().filter(|_| is_of_team(self.plan.seed)) {
             let Some(commit) = stated_commit(release) else { continue };
+            self.promises.has_succeeded |= release.state == ReleaseState::Succeeded;
             let mut own = state.services().filter(|it| commit_of(state, &it.key, it.rollout.to) == commit);
             if release.state == ReleaseState::Running && own.any(|service| has_failed(service)) {
                 self.promises.failed.entry(commit.clone()).or_insert(self.cx.now);
@@ -178,6 +198,12 @@ impl World {
             return;
         }
         for (old, new) in before.services().filter_map(|old| Some((old, after.service(&old.key)?))) {
+            let is_of_later_release = |release: &model::Release| {
+                release.state == model::ReleaseState::Running && release.number > before.version().0
+            };
+            if after.open_releases().any(|release| is_of_later_release(release)) {
+                continue;
+            }
             let Some(target) = after.revision(&new.key, new.revision) else { continue };
             let commit = variable(&target.template, COMMIT);
             let is_bad = !Behaviour::of(&target.template.main).converges();
@@ -188,6 +214,8 @@ impl World {
             }
             if matches!(request, UserRequest::UndoRelease(_)) {
                 self.check_only_release_is_undone((before, old), (after, new));
+            } else if used_secret(after, new) != secret(after) {
+                self.promises.with_earlier_secret.insert(new.key.clone());
             }
         }
     }
@@ -198,15 +226,13 @@ impl World {
         (before, old): (&State, &Service),
         (after, new): (&State, &Service),
     ) {
-        let secret = |state: &State| state.value_sets().get(&team::secret()).map(|set| set.content);
-        let used = |state: &State, service: &Service| {
-            state.revision(&service.key, service.revision)?.template.value_refs().next()?.content
-        };
-        let has_lost_secret = used(before, old) == secret(before) && used(after, new) != secret(before);
+        let has_lost_secret = used_secret(before, old) == secret(before)
+            && used_secret(after, new) != secret(before)
+            && !self.promises.with_earlier_secret.contains(&new.key);
         let was_scaled = |service: &Service| service.spec.replicas == 4;
         if secret(after) != secret(before) || has_lost_secret || was_scaled(old) && !was_scaled(new) {
             let detail =
-                format!("{}: secret {:?}, {} replicas", new.key, used(after, new), new.spec.replicas);
+                format!("{}: secret {:?}, {} replicas", new.key, used_secret(after, new), new.spec.replicas);
             self.cx.violate("the undo of a release changes only that release", detail);
         }
     }

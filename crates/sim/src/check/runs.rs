@@ -49,6 +49,8 @@ pub(super) struct KnownAttempt {
     was_unknown: bool,
     /// Whether a backup was restored since its creation.
     pub(super) precedes_restore: bool,
+    /// Whether its service was deleted since. The clearing of a namespace does not wait for the results of lost nodes.
+    is_of_deleted: bool,
     pub(super) execution: Option<Execution>,
 }
 
@@ -172,6 +174,9 @@ impl World {
             self.follow_volumes(&before, &after);
             self.follow_releases(&before, &after);
             self.follow_history(&after);
+            for known in self.attempts.known.values_mut() {
+                known.is_of_deleted |= after.service(&known.run.service).is_none();
+            }
             for service in after.services() {
                 let old = before.service(&service.key);
                 if !old.is_some_and(|old| Arc::ptr_eq(old, service)) {

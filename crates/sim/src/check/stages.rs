@@ -221,7 +221,9 @@ impl World {
     fn check_bad(&mut self, before: &State, service: &Service, reason: &str) {
         let is_good =
             before.revision(&service.key, service.revision).is_some_and(|one| !is_bad(&one.template));
-        if reason.starts_with("too many 5xx") && is_good && !self.backups.was_restored() {
+        // Before the first success, the revision for the comparison may never have served.
+        let has_rival = before.revisions(&service.key).any(|one| one.status == model::RevisionStatus::Stable);
+        if reason.starts_with("too many 5xx") && is_good && has_rival && !self.backups.was_restored() {
             self.cx.violate("good releases do not fail for errors", format!("{}: {reason}", service.key));
         }
     }

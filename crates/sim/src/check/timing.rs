@@ -39,6 +39,8 @@ struct Runs {
 
 /// The maximum time for which a leader may believe that an exited replica still runs.
 const MAX_REPORT_DELAY: Millis = Millis(4_000);
+/// The same for a node that is connected.
+const NOTICES_EXIT_WITHIN: Millis = Millis(500);
 
 impl Runs {
     fn end(&mut self, now: Timestamp) {
@@ -166,7 +168,7 @@ impl World {
         let was_told = node.is_some_and(|node| {
             reports(node) && self.connected_server(node, now.since(end).max(Millis(500))).is_some()
         });
-        from + min_ready <= now + SLACK && !was_told
+        from + min_ready <= now + SLACK && (!was_told || now < end + NOTICES_EXIT_WITHIN)
     }
 
     fn check_deadline(&mut self, before: &State, service: &Service, reason: &str) {

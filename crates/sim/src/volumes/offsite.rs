@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use data_planner::{Catalog, Choice, Now, Planner, Task, Work};
 use manager::{Request, View};
 use model::{
-    BackupSubject, ClusterId, IdSource, Millis, NodeId, RestoreCause, StoredBackup, Timestamp, VolumeKey,
+    BackupSubject, ClusterId, IdSource, Millis, NodeId, PendingRestore, RestoreCause, StoredBackup,
+    Timestamp, VolumeKey,
 };
 use store::{BackupChange, ReportedCopies, State};
 
 use super::{Directory, Volumes};
 use crate::{
+    Exemption,
     plan::{UserRequest, name},
     world::World,
 };
@@ -47,7 +49,8 @@ impl World {
         let Some(view) = leader.published.clone().filter(|view| view.state.backups().are_on()) else {
             return;
         };
-        let now = Now { cluster: view.state.latest(), wall: leader.wall.shows(self.cx.now) };
+        let Some(own_time) = leader.own_time(self.cx.now) else { return };
+        let now = Now { cluster: view.clock.cluster_time(own_time), wall: leader.wall.shows(self.cx.now) };
         let Offsite { planner, running, ending, .. } = &mut self.volumes.offsite;
         if planner.take_if(|(term, _)| *term != view.term_led).is_some() {
             running.clear();
@@ -189,9 +192,10 @@ impl World {
                 .written
                 .extend(last.map(|saved| (volume.key.clone(), (saved.content, volume.current.id))));
         }
-        let unsaved = lost.volumes().iter().filter(|volume| !volumes.offsite.has_backup(volume));
+        let unsaved = Vec::from_iter(lost.volumes().iter().filter(|it| !volumes.offsite.has_backup(it)));
         self.volumes.replaced.extend(lost.volumes().iter().map(|volume| volume.key.clone()));
-        self.volumes.abandoned.extend(unsaved.map(|volume| volume.current.id));
+        self.volumes.given_up.extend(unsaved.iter().map(|volume| volume.key.clone()));
+        self.volumes.abandoned.extend(unsaved.iter().map(|volume| volume.current.id));
         let Offsite { stored, mut saved, .. } = volumes.offsite;
         saved.iter_mut().for_each(|saved| saved.at = self.cx.now);
         self.volumes.offsite = Offsite { stored, saved, ..Offsite::default() };
@@ -201,16 +205,19 @@ impl World {
     /// Returns a restore that a node could make, or a volume whose schedule is not followed.
     pub(crate) fn unsettled_backups(&self, view: &View) -> Option<String> {
         let state = Some(&view.state).filter(|state| state.backups().are_on())?;
-        let is_possible = |failure: &model::BackupFailure| failure.reason == "503";
-        if let Some(open) =
-            state.backups().restores().find(|(_, it)| it.failure.as_ref().is_none_or(is_possible))
-        {
-            return Some(format!("{open:?} is pending"));
+        for (subject, restore) in state.backups().restores() {
+            let is_refused = restore.failure.as_ref().is_some_and(|failure| failure.reason != "503");
+            let has_no_node = is_refused && !is_plainly_possible(view, subject, restore);
+            if !self.cx.exempts(Exemption::NoNodeForRestore, has_no_node) {
+                return Some(format!("{subject:?}: {restore:?} is pending"));
+            }
         }
         let is_late = |key: &VolumeKey| {
             let last = self.volumes.offsite.saved.iter().rfind(|it| it.volume == *key);
             state.backup_users(key).any(|user| user.spec.backup.schedule.is_some())
                 && self.volumes.writers_of(key).next().is_some()
+                // A switch ends by `Transfer::MAX_SWITCH`.
+                && !state.volumes().transfer_of(key).is_some_and(|transfer| transfer.is_switching())
                 && last.is_none_or(|it| self.cx.now.since(it.at) > MAX_AGE)
         };
         let late = state.backup_subjects().find(|it: &BackupSubject| it.volume().is_some_and(is_late))?;
@@ -229,4 +236,41 @@ impl Offsite {
             it.subjects.get(&BackupSubject::Volume(volume.key.clone())) == Some(&volume.created_at.0)
         })
     }
+}
+
+/// Whether a working node has the other volumes of a restore, or has room for users that may run anywhere. It does not
+/// ask the scheduler, whose answer it checks.
+fn is_plainly_possible(view: &View, subject: &BackupSubject, restore: &PendingRestore) -> bool {
+    let state = &view.state;
+    let group = state.volume_group(subject.volume());
+    let stored = group.volumes.iter().filter_map(|key| Some(state.volumes().next_copy(key)?.node));
+    let places = BTreeSet::from_iter(stored.filter(|node| !state.has_lost_volumes(*node)));
+    let may_run_anywhere = group.users.iter().all(|user| {
+        let (name, rules) = (&user.service.key.name, &user.service.spec.placement);
+        let is_avoided = state.services().any(|other| other.spec.placement.apart_from.contains(name));
+        let has_neighbours = is_avoided || !rules.with.is_empty() || !rules.apart_from.is_empty();
+        rules.nodes.is_empty() && rules.one_per.is_none() && !has_neighbours
+    });
+    let has_room = |node: &model::Node| {
+        let present = state.replicas().filter(|replica| replica.node == Some(node.info.id));
+        let present = present.filter_map(|replica| state.revision(&replica.service, replica.revision));
+        let arriving = group.users.iter().flat_map(|user| {
+            let count = if user.slot.is_some() { 1 } else { user.service.wanted().max(1) };
+            let revisions =
+                [user.service.revision, user.service.rollout.to].into_iter().chain(user.service.rollout.from);
+            let templates = revisions.filter_map(|number| state.revision(&user.service.key, number));
+            templates.flat_map(move |revision| std::iter::repeat_n(&*revision.template, count as usize))
+        });
+        let templates = present.map(|revision| &*revision.template).chain(arriving);
+        let (cpu, memory) = templates
+            .map(|template| template.reserved())
+            .fold((0, 0), |(cpu, memory), it| (cpu + it.cpu.0, memory + it.memory.0));
+        cpu <= node.info.cpu.0 && memory <= node.info.memory.0
+    };
+    state.nodes().any(|node| {
+        let id = node.info.id;
+        let works = view.observed.is_ready(id) && node.scheduling.is_open() && node.disk_failure.is_none();
+        let is_allowed = places.iter().chain(&restore.node).all(|only| *only == id);
+        works && is_allowed && (places.contains(&id) || may_run_anywhere && has_room(node))
+    })
 }

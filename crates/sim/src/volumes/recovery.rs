@@ -37,6 +37,7 @@ impl World {
         interrupted.retain(|volume, _| {
             !self.has_resumed(volume)
                 && !self.cx.exempts(Exemption::NoRoomAtVolume, self.lacks_resources(volume))
+                && !self.cx.exempts(Exemption::CopyUnknownAfterRestore, self.has_unknown_newer_copy(volume))
         });
         // The users of a group can wait for each other until their rollouts are over. Convergence limits that time.
         for (volume, since) in &mut interrupted {
@@ -49,9 +50,17 @@ impl World {
         let late = interrupted.iter().find(|(_, since)| self.cx.now.since(**since) > MAX_INTERRUPTION);
         if let Some((volume, since)) = late.filter(|_| are_connected) {
             let detail = format!("{volume} has had no replica for {}", self.cx.now.since(*since));
+            self.log_rollouts();
             self.cx.violate("services continue within seconds after a transfer has failed", detail);
         }
         self.volumes.interrupted = interrupted;
+    }
+
+    fn has_unknown_newer_copy(&self, key: &VolumeKey) -> bool {
+        let stored = self.logs.state_at(self.agreement.newest()).and_then(|state| state.volumes().get(key));
+        let copies = stored.zip(self.volumes.written.get(key));
+        self.backups.was_restored()
+            && copies.is_some_and(|(stored, (_, newest))| stored.current.id != *newest)
     }
 
     /// Whether the group of a volume has a service with shared volumes whose rollout is in a certain phase.
@@ -73,18 +82,23 @@ impl World {
             revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
         };
         let service = state.mounting_services(volume).next().map(|service| &**service).filter(can_run);
-        // Its replicas may have to wait for a migration.
-        let service = service.filter(|service| service.rollout.awaited_run.is_none());
+        // Its replicas may have to wait for a migration, or for a service that has not come up.
+        let is_paused = |needed: &Service| matches!(needed.rollout.phase, RolloutPhase::Paused { .. });
+        let service = service.filter(|service| {
+            service.rollout.awaited_run.is_none()
+                && (service.rollout.phase.is_over()
+                    || !state.all_dependencies(service).into_values().any(is_paused))
+        });
         let service =
             service.filter(|service| !self.cx.exempts(Exemption::HaltedService, service.halt().is_some()));
         let is_wanted = service.is_some_and(|service| volume.slot.get() <= service.wanted());
-        // A replica that has failed by itself is replaced only after a pause.
+        // A replica that has ended by itself is replaced only after a pause, if at all.
         let slot = service.into_iter().flat_map(|service| state.replicas_of(&service.key));
         let ids = slot
             .filter(|replica| replica.slot == volume.slot && replica.run.is_none())
             .map(|replica| replica.id);
         let mut records = ids.flat_map(|id| self.nodes.iter().filter_map(move |node| node.ledger.get(id)));
-        if records.any(|record| record.phase == Phase::Failed) {
+        if records.any(|record| matches!(record.phase, Phase::Failed | Phase::Completed)) {
             return true;
         }
         let is_switching =

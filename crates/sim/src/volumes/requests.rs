@@ -76,8 +76,9 @@ impl World {
             let copy = VolumeCopy { id: *id, node: state.node(self.nodes[directory.node].info.id)?.info.id };
             let discards =
                 |change: &VolumeChange| matches!(change, VolumeChange::Discard { copies } if copies.contains(&copy));
-            // The next attempt of a restore continues with it.
-            let is_awaited = state.backups().restores().any(|(_, it)| it.copy_on(copy.node) == copy.id);
+            // The next attempt of a restore continues with it, or a switch that ends by `Transfer::MAX_SWITCH`.
+            let is_awaited = state.backups().restores().any(|(_, it)| it.copy_on(copy.node) == copy.id)
+                || state.volumes().is_incoming(copy.id);
             (!is_awaited && !removals.iter().any(discards)).then(|| format!("copy {id} of {}", directory.volume))
         })
     }

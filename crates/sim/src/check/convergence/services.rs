@@ -68,6 +68,12 @@ impl World {
                 let strange = replicas.iter().find(|replica| replica.revision != service.revision);
                 let doubled = replicas.len() != required.len()
                     && !self.cx.exempts(Exemption::NowhereToMove, cannot_move(view, service, &replicas));
+                // A node has missed the rollout of a global service, and keeps its replica while the successor fails.
+                let is_failing =
+                    |new: &&Replica| new.revision == service.revision && !self.converges(view, new);
+                if service.spec.mode == Mode::Global && strange.is_some() && replicas.iter().any(is_failing) {
+                    return None;
+                }
                 (doubled || strange.is_some()).then(|| format!("{key}: has {replicas:?}"))
             }
         }
@@ -97,12 +103,15 @@ fn job_may_wait(view: &View, job: &Service) -> bool {
             || dependencies.any(|dependency| may_never_complete(view, dependency)))
 }
 
-/// Whether replicas may have to leave their nodes, but a successor has no node.
+/// Whether replicas may have to leave their nodes or their data, but a successor has no node, or another replica has none
+/// and so the service cannot spare one.
 fn cannot_move(view: &View, service: &Service, replicas: &[&Replica]) -> bool {
     let mut nodes = replicas.iter().filter_map(|replica| view.state.node(replica.node?));
     let is_closed =
         nodes.any(|node| !node.scheduling.is_open() || node.labels.contains_key(StoredNode::RESERVED_LABEL));
-    (is_closed || !service.spec.placement.is_empty()) && replicas.iter().any(|replica| replica.node.is_none())
+    let is_transferred = replicas.iter().any(|replica| replica.desired == model::Desired::Prepared);
+    (is_closed || is_transferred || !service.spec.placement.is_empty())
+        && replicas.iter().any(|replica| replica.node.is_none())
 }
 
 /// Whether the rollout of a service may continue forever, because its failures are ignored, it is a job without room,

@@ -37,6 +37,7 @@ impl World {
             stored: Stored::Active,
             was_unknown: false,
             precedes_restore: false,
+            is_of_deleted: false,
             execution: None,
         });
         let Some(end) = &attempt.end else { return };
@@ -72,12 +73,7 @@ impl World {
 
     /// Returns an attempt whose node has recorded an exit that the cluster does not know.
     pub(crate) fn unreported_result(&self) -> Option<String> {
-        let (_, state) = self.attempts.followed.as_ref()?;
-        // The clearing of a namespace does not wait for the results of lost nodes.
-        let is_awaited = |known: &KnownAttempt| {
-            !known.precedes_restore
-                && state.service(&known.run.service).is_some_and(|it| it.created_at <= known.run.created_at)
-        };
+        let is_awaited = |known: &KnownAttempt| !known.precedes_restore && !known.is_of_deleted;
         self.attempts.known.iter().filter(|(_, known)| is_awaited(known)).find_map(|(id, known)| {
             let Execution { node, progress, .. } = known.execution.as_ref()?;
             let is_recorded = *progress != Progress::Lost && self.nodes[*node].removed_from.is_none();
