@@ -111,8 +111,10 @@ pub(crate) fn choose(
     let stalls = |node: &NodeId| stalled.iter().filter(|it| *it == node).count();
     let fewest = nodes.iter().map(stalls).min();
     nodes.retain(|node| Some(stalls(node)) == fewest);
-    // After a failure, the next node tries. A node that has a part of the data gets more attempts.
-    let attempts = if nodes.iter().copied().any(has_begun) { 5 } else { 1 };
+    // After a failure, the next node tries. A node gets more attempts if another one would be worse: it has none of the
+    // data yet, or room for only some replicas.
+    let differs = |node: NodeId| has_begun(node) || scheduler::fits_partly(state, observed, group, node);
+    let attempts = if nodes.iter().copied().any(differs) { 5 } else { 1 };
     let failures =
         restores.values().filter_map(|it| Some(it.failure.as_ref()?.count as usize)).max().unwrap_or(0);
     Some(nodes.get(failures / attempts % nodes.len().max(1)).copied().ok_or(reason))

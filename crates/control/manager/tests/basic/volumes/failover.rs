@@ -187,6 +187,10 @@ fn a_shared_volume_fails_over_to_a_node_with_room_for_all_replicas_or_else_for_s
         test.run(&format!("hello n2 level={level} memory=300Mi; hello n3 level={level} memory={memory}"));
         test.run("label # n3 disk=ssd; apply # web memory=1500Mi needs=disk:ssd");
         test.lose(1, 310);
+        // One failure is no reason to leave a replica without room.
+        for task in test.tasks() {
+            test.change_backups(task.record(task.subjects.clone(), Err("503".to_owned()), Timestamp(0)));
+        }
         test.complete_tasks();
         let placed = Vec::from_iter(test.nodes("db").into_iter().filter(|node| *node != 1));
         assert_eq!(placed, expected, "{memory}");
