@@ -44,8 +44,11 @@ fn failed_visits(draft: &Draft<'_>) -> Option<String> {
     let Comparison { old_revision, old, new, finding, .. } =
         draft.observations.responses().compare(draft.service)?;
     let is_worse = finding == Finding::Worse && is_on_trial(draft, old_revision) && !awaits_neighbour(draft);
-    let is_overdue =
-        draft.progress_due().is_some_and(|due| due <= draft.now) && recent_errors(draft).is_some();
+    // Otherwise a few errors would be blamed for the lack of a node.
+    let is_placed = draft.replicas().all(|one| one.node.is_some() || one.revision != draft.target);
+    let is_overdue = is_placed
+        && draft.progress_due().is_some_and(|due| due <= draft.now)
+        && recent_errors(draft).is_some();
     let before = if old.total > 0 {
         format!(", but {} to revision {old_revision}", old.in_words())
     } else {
