@@ -248,6 +248,8 @@ impl<'a> Draft<'a> {
             return None;
         }
         let due = self.rollout.progress_due(self.service.spec.update.progress_deadline);
+        // A time in the future is from before the cluster's time was set back.
+        let since = since.filter(|since| *since <= self.now);
         Some(due.max(since.unwrap_or_default() + self.service.spec.update.progress_deadline))
     }
 
