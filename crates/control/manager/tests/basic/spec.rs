@@ -56,6 +56,10 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             let seconds = value.strip_suffix('s')?.parse().ok()?;
             declaration.spec.update.min_ready = Millis::from_secs(seconds);
         }
+        "canary" => {
+            let step = model::CanaryStep { traffic: value.parse().ok()?, pause: None };
+            declaration.spec.update.strategy = model::Strategy::Canary(vec![step]);
+        }
         "failure" => {
             declaration.spec.update.on_failure = match value {
                 "continue" => OnFailure::Continue,

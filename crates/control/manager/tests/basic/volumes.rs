@@ -633,6 +633,19 @@ fn replica_that_was_replaced_earlier_hands_no_files_over() {
 }
 
 #[test]
+fn a_canary_comes_to_rest_while_a_misplaced_replica_waits_for_its_shared_volume() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # db replicas=2 shared=data port=80; uncordon # n2");
+    test.run("label # n2 disk=ssd; apply # db replicas=2 shared=data port=80 say=2 canary=50 needs=disk:ssd");
+    let ids = |test: &Test| Vec::from_iter(test.view().state.replicas().map(|it| (it.id, it.desired)));
+    let before = ids(&test);
+    assert!(test.view().state.service(&key("db")).unwrap().stage().is_some());
+    assert!(before.iter().any(|(_, desired)| *desired == Desired::Prepared));
+    test.run("tick 10");
+    assert_eq!(ids(&test), before);
+}
+
+#[test]
 fn adoption_on_a_cordoned_node_advises_to_uncordon_it() {
     let mut test = Test::new("");
     let earlier = test.volume().current;

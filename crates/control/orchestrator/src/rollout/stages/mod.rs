@@ -145,8 +145,16 @@ fn leave(draft: &mut Draft<'_>) {
 
 /// Gives both tracks their replicas.
 fn fill_tracks(draft: &mut Draft<'_>, stage: Stage, progress: StageProgress, ids: &mut IdSource) -> Outlook {
-    // These count on the resources of predecessors, which stay now.
-    let prepared = draft.replicas().filter(|replica| replica.desired == Desired::Prepared);
+    // These count on the resources of predecessors, which stay now. A track would create those again that await data.
+    let awaits_data = |new: &SlotReplica<'_>| {
+        let is_leaving = |old: &SlotReplica<'_>| {
+            old.id != new.id && old.revision == new.revision && old.eviction.needs_replacement()
+        };
+        draft.transfer(new.slot).is_some_and(model::Transfer::is_switching)
+            || draft.slot(new.slot).iter().any(is_leaving)
+    };
+    let prepared =
+        draft.replicas().filter(|replica| replica.desired == Desired::Prepared && !awaits_data(replica));
     for replica in prepared.copied().collect::<Vec<_>>() {
         draft.stop(&replica, StopReason::Surplus);
     }
