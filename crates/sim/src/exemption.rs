@@ -53,6 +53,8 @@ pub enum Exemption {
     NoNodeForRestore,
     /// A user has started a replica that had ended, whose resources another one has got in the meantime.
     StartedInPlace,
+    /// The undo of a release returns to a bad revision whose rollout that release had replaced before it could fail.
+    UndoToUntried,
 }
 
 impl Exemption {
@@ -71,6 +73,7 @@ impl Exemption {
             Exemption::OutdatedService
             | Exemption::DataUnknownAfterRestore
             | Exemption::ZonePausedAfterRestore
+            | Exemption::NoNodeForRestore
             | Exemption::NoProbe => 12,
             Exemption::LostVolumes
             | Exemption::PortUnknownAfterRestore
@@ -79,8 +82,8 @@ impl Exemption {
             | Exemption::FolderGivenUp
             | Exemption::MemberDisplacedByRestore
             | Exemption::FailedWayBack
+            | Exemption::UndoToUntried
             | Exemption::StartedInPlace
-            | Exemption::NoNodeForRestore
             | Exemption::StoppingPrimary => 5,
         }
     }

@@ -32,7 +32,7 @@ pub(crate) struct Backups {
     pub(crate) due_after_run_changes: Option<u32>,
     /// The server that was restored from the backup. All servers before it are lost.
     pub(crate) restored_server: Option<usize>,
-    /// The replicas that were running at the restore, and that the backup does not have.
+    /// The replicas that were running or assigned at the restore, and that the backup does not have.
     unknown: BTreeSet<ReplicaId>,
     /// The replicas of the restored backup.
     known: BTreeSet<ReplicaId>,
@@ -142,9 +142,16 @@ impl World {
         )
     }
 
+    /// Whether a node runs a replica that the restored backup lacks, so that the cluster does not know its volumes.
+    pub(crate) fn runs_adopted(&self, node: &crate::agents::Node) -> bool {
+        node.host.running().any(|(id, _)| self.backups.unknown.contains(&id.replica))
+    }
+
     fn restart_checkers(&mut self, state: &State) {
         let running = self.nodes.iter().flat_map(|node| node.host.running()).map(|(id, _)| id.replica);
-        self.backups.unknown = running.filter(|id| state.replica(*id).is_none()).collect();
+        let lost = self.logs.state_at(self.agreement.newest());
+        let assigned = lost.into_iter().flat_map(|lost| lost.replicas()).map(|replica| replica.id);
+        self.backups.unknown = running.chain(assigned).filter(|id| state.replica(*id).is_none()).collect();
         self.backups.known = state.replicas().map(|replica| replica.id).collect();
         self.backups.volumes = state.volumes().iter().map(|volume| volume.key.clone()).collect();
         self.history.check_linearizable(&mut self.cx);

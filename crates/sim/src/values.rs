@@ -114,7 +114,10 @@ impl World {
             given = current.filter(|_| !given.is_empty()).map(|content| content.id).into_iter().collect();
         }
         // A node without a server may start replicas whose service no longer exists.
-        let is_wanted = state.replica(id.replica).is_some_and(|replica| replica.desired != Desired::Stopped);
+        // A restored state adopts a replica under a revision number of its own.
+        let is_wanted = state.replica(id.replica).is_some_and(|replica| {
+            replica.desired != Desired::Stopped && replica.revision == assignment.revision
+        });
         let revision = state.revision(&assignment.service, assignment.revision).filter(|_| is_wanted);
         let expected = revision.map(|revision| contents_of(&revision.template));
         if expected.as_ref().is_some_and(|expected| *expected != given) {

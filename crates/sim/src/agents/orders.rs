@@ -39,7 +39,10 @@ impl World {
             | Action::ConfirmDirectory { .. }
             | Action::ReopenSession => unreachable!("{action} is not an action on the host"),
         };
-        if let Action::Signal { id, .. } | Action::Kill { id } = &action {
+        if let Action::Signal { id, .. }
+        | Action::Kill { id }
+        | Action::RunHooks { id, kind: model::HookKind::PreStop, .. } = &action
+        {
             self.attempts.note_signal(id);
         }
         let Some(agent) = self.nodes[node].agent.as_mut() else { return };

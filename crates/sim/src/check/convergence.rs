@@ -276,6 +276,10 @@ impl World {
                 ) {
                     return None;
                 }
+                let awaits_writer = is_paused && phase == Some(Phase::Prepared) && self.runs_adopted(node);
+                if self.cx.exempts(Exemption::ReplicaUnknownAfterRestore, awaits_writer) {
+                    return None;
+                }
                 // The replica was adopted before its node had fetched values that only the lost state had.
                 let is_outdated = view.state.explain_outdated(&replica.service, replica.revision).is_some();
                 let lacks_values = World::lacks_values(view, &node.ledger.get(id)?.assignment);

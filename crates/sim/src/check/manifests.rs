@@ -12,6 +12,10 @@ impl World {
         if old.is_some_and(|old| (old.generation, old.revision) == (service.generation, service.revision)) {
             return;
         }
+        // The undo of a release returns the template and the settings in two entries, which a new leader completes.
+        if state.open_releases().any(|release| release.state == model::ReleaseState::Failing) {
+            return;
+        }
         if old.is_none_or(|old| old.spec != service.spec) {
             self.check_manifest("stored specs are valid manifests", service, &service.spec);
         }

@@ -13,6 +13,7 @@ use store::{Command, State, Step};
 
 use super::releases::COMMIT;
 use crate::{
+    Exemption,
     behaviour::Behaviour,
     host::Process,
     plan::{UserRequest, is_of_team, team},
@@ -206,7 +207,11 @@ impl World {
             }
             let Some(target) = after.revision(&new.key, new.revision) else { continue };
             let commit = variable(&target.template, COMMIT);
-            let is_bad = !Behaviour::of(&target.template.main).converges();
+            // The release may have replaced a rollout that had no result yet, and its undo continues that.
+            let is_untried = target.status == model::RevisionStatus::Untried
+                && matches!(request, UserRequest::UndoRelease(_));
+            let is_bad = !Behaviour::of(&target.template.main).converges()
+                && !self.cx.exempts(Exemption::UndoToUntried, is_untried);
             if commit != commit_of(before, &old.key, old.revision)
                 && (is_bad || self.promises.taken_back.contains(commit))
             {

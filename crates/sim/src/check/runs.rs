@@ -113,7 +113,7 @@ impl Attempts {
         self.known.values_mut().for_each(|attempt| attempt.precedes_restore = true);
     }
 
-    /// Records that an agent sends a signal to a container.
+    /// Records that an agent begins to stop a container.
     pub(crate) fn note_signal(&mut self, id: &ContainerId) {
         if let Some(execution) = self.execution_of(id) {
             execution.is_stopped = true;

@@ -221,8 +221,9 @@ impl World {
     fn check_bad(&mut self, before: &State, service: &Service, reason: &str) {
         let is_good =
             before.revision(&service.key, service.revision).is_some_and(|one| !is_bad(&one.template));
-        // Before the first success, the revision for the comparison may never have served.
-        let has_rival = before.revisions(&service.key).any(|one| one.status == model::RevisionStatus::Stable);
+        // After an unfinished rollout, the revision for the comparison may never have served.
+        let rival = store::compared_revision(service).and_then(|old| before.revision(&service.key, old));
+        let has_rival = rival.is_none_or(|one| one.status == model::RevisionStatus::Stable);
         if reason.starts_with("too many 5xx") && is_good && has_rival && !self.backups.was_restored() {
             self.cx.violate("good releases do not fail for errors", format!("{}: {reason}", service.key));
         }

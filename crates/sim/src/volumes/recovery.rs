@@ -86,8 +86,7 @@ impl World {
         let is_paused = |needed: &Service| matches!(needed.rollout.phase, RolloutPhase::Paused { .. });
         let service = service.filter(|service| {
             service.rollout.awaited_run.is_none()
-                && (service.rollout.phase.is_over()
-                    || !state.all_dependencies(service).into_values().any(is_paused))
+                && (!is_paused(service) || !state.all_dependencies(service).into_values().any(is_paused))
         });
         let service =
             service.filter(|service| !self.cx.exempts(Exemption::HaltedService, service.halt().is_some()));
