@@ -33,8 +33,8 @@ struct Runs {
     ready_from: Option<Timestamp>,
     /// The longest readiness in all earlier runs.
     longest: Millis,
-    /// The start of readiness and the end of the previous run. A leader continues to count until it learns of the end.
-    before: Option<(Timestamp, Timestamp)>,
+    /// The start of readiness and the end of each recent run. A leader continues to count until it learns of the end.
+    before: Vec<(Timestamp, Timestamp)>,
 }
 
 /// The maximum time for which a leader may believe that an exited replica still runs.
@@ -46,7 +46,8 @@ impl Runs {
     fn end(&mut self, now: Timestamp) {
         let Some(from) = self.ready_from.take().filter(|from| *from <= now) else { return };
         self.longest = self.longest.max(now.since(from));
-        self.before = Some((from, now));
+        self.before.retain(|(_, end)| now < *end + MAX_REPORT_DELAY);
+        self.before.push((from, now));
     }
 
     /// Whether the container was ready for `span` without a break in any run.
@@ -160,15 +161,17 @@ impl World {
     /// Whether the replica would have been ready for long enough without its exit, of which no leader can know yet.
     fn may_be_unreported(&self, before: &State, id: ReplicaId, min_ready: Millis) -> bool {
         let now = self.cx.now;
-        let run = self.timing.runs.get(&id).and_then(|runs| runs.before);
-        let Some((from, end)) = run.filter(|(_, end)| now < *end + MAX_REPORT_DELAY) else { return false };
         let node = before.replica(id).and_then(|replica| replica.node);
         let node = self.nodes.iter().position(|known| Some(known.info.id) == node);
         let reports = |node: usize| self.nodes[node].agent.as_ref().is_some_and(|agent| !agent.is_closing);
-        let was_told = node.is_some_and(|node| {
-            reports(node) && self.connected_server(node, now.since(end).max(Millis(500))).is_some()
-        });
-        from + min_ready <= now + SLACK && (!was_told || now < end + NOTICES_EXIT_WITHIN)
+        let was_told = |end: Timestamp| {
+            let is_connected = |node| self.connected_server(node, now.since(end)).is_some();
+            end + NOTICES_EXIT_WITHIN <= now && node.is_some_and(|node| reports(node) && is_connected(node))
+        };
+        let mut runs = self.timing.runs.get(&id).into_iter().flat_map(|runs| &runs.before);
+        runs.any(|&(from, end)| {
+            now < end + MAX_REPORT_DELAY && from + min_ready <= now + SLACK && !was_told(end)
+        })
     }
 
     fn check_deadline(&mut self, before: &State, service: &Service, reason: &str) {

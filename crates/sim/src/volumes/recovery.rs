@@ -86,6 +86,8 @@ impl World {
         let is_paused = |needed: &Service| matches!(needed.rollout.phase, RolloutPhase::Paused { .. });
         let service = service.filter(|service| {
             service.rollout.awaited_run.is_none()
+                && (service.rollout.phase.is_over()
+                    || service.dependencies().all(|key| state.service(&key).is_some()))
                 && (!is_paused(service) || !state.all_dependencies(service).into_values().any(is_paused))
         });
         let service =
