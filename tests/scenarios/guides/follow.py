@@ -39,6 +39,8 @@ SKIPPED = [
     ("start/tour", "", "one_machine/readme.rs and several_hosts/readme.rs run it"),
     ("guides/deploy-from-ci", "--issuer github", "it needs GitHub; one_machine/recipes.rs has its own issuer"),
     ("guides/manifests-to-ci", "--issuer github", "the same"),
+    ("guides/manifests-to-ci", "--env-file", "the page has no such files; program/compose.rs tests the flag"),
+    ("guides/manifests-to-ci", "kustomize", "the page has no overlays; one_machine/generators.rs has its own"),
 ]
 OUTSIDE, PROJECT = Path("/srv/outside"), Path("/srv/shop")
 CREDENTIAL = "of-the-test"
