@@ -36,7 +36,7 @@ pub(crate) struct Agent {
     pub(crate) seen: BTreeMap<ReplicaId, Observed>,
     pub(crate) volumes: NodeVolumes,
     sequence: u64,
-    /// What it tells a restored cluster.
+    /// The replicas that the agent reports to a restored cluster.
     pub(crate) running: Option<Vec<model::RunningReplica>>,
 }
 
