@@ -299,6 +299,11 @@ impl Consensus {
         self.raw.raft.raft_log.last_index() + self.proposed.len() as u64
     }
 
+    /// Returns whether this member is the leader.
+    pub fn leads(&self) -> bool {
+        self.leader() == Some(self.config.id)
+    }
+
     /// Returns the leader that this member knows, without the copies of [`Self::status`].
     pub fn leader(&self) -> Option<MemberId> {
         Some(self.raw.raft.leader_id).filter(|&id| id != 0)

@@ -189,6 +189,10 @@ impl<C: Codec> Manager<C> {
         }
         for event in events {
             self.handle(self.clock.now(), event);
+            // A new leader may have replaced the proposals in the log, so the next event must not build on them.
+            if self.leader.leads() && !self.consensus.leads() {
+                self.advance_log();
+            }
         }
         // Applying can allow new plans, and with one voter a proposal is part of the next Ready already. Each round
         // proposes at most one plan per service, so this loop ends.

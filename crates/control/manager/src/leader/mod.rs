@@ -24,7 +24,6 @@ use std::{
     sync::Arc,
 };
 
-use consensus::Role;
 use imbl::OrdMap;
 use model::{Millis, NodeId, RolloutPhase, ServiceKey, Timestamp, Version, WaitingOn};
 use store::{Changes, Command, Observations, Step};
@@ -128,7 +127,7 @@ impl<C: Codec> Manager<C> {
     /// Whether this server won the election, but has not applied the first entry of its term yet. Requests are deferred
     /// until then.
     pub(crate) fn is_elected(&self) -> bool {
-        !self.leader.leads() && self.consensus.status().role == Role::Leader
+        !self.leader.leads() && self.consensus.leads()
     }
 
     fn refuse_deferred(&mut self) {

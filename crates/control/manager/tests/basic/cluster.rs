@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
     progress_delay: Millis,
     /// Servers that are partitioned from all others.
     pub(crate) cut: BTreeSet<u64>,
+    /// The messages that partitions have dropped.
+    pub(crate) dropped: Vec<PeerMessage>,
     /// Servers run different builds, so some may stop because they cannot read an entry.
     is_mixed: bool,
     table: Table,
@@ -53,6 +55,7 @@ impl Cluster {
             entries_per_snapshot,
             progress_delay,
             cut: BTreeSet::new(),
+            dropped: Vec::new(),
             is_mixed: false,
             table,
             wire: VecDeque::new(),
@@ -243,6 +246,8 @@ impl Cluster {
                     let to = message.to;
                     let level = Some(self.members[&message.from].level);
                     self.deliver(to, vec![Event::Peer { message, level }]);
+                } else {
+                    self.dropped.push(message);
                 }
             }
             if is_quiet {

@@ -9,6 +9,7 @@ mod checks;
 mod cluster;
 mod codec;
 mod crashes;
+mod deposed;
 mod forged;
 mod limits;
 mod many;
