@@ -55,25 +55,21 @@ impl<'a> SlotReplica<'a> {
         let report = replica.node.and_then(|node| observations.node(node));
         let is_node_silent = replica.node.is_some_and(|node| !observations.is_ready(node));
         SlotReplica {
-            id: replica.id,
-            slot: replica.slot,
-            revision: replica.revision,
-            desired: replica.desired,
             node: replica.node,
             target: replica.target,
-            created_at: replica.created_at,
             eviction,
             is_node_silent,
             silent_since: report.filter(|_| is_node_silent).map(|report| report.since),
             observed: observations.replica(replica.id).map(|observed| &**observed),
             needs_other_node: needs_other_node(replica, observations),
             exhausted: observations.refusals().exhausted(replica.id),
-            has_discarded_copy: false,
-            ended_early: false,
-            is_halted: false,
-            has_open_instruction: false,
-            closed_port: None,
-            may_be_upgrading: false,
+            ..SlotReplica::created(
+                replica.id,
+                replica.slot,
+                replica.revision,
+                replica.desired,
+                replica.created_at,
+            )
         }
     }
 
