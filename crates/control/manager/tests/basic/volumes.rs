@@ -297,6 +297,17 @@ fn returns_to_an_earlier_copy_that_is_adopted() {
 }
 
 #[test]
+fn refuses_to_adopt_a_copy_on_a_node_without_room_for_the_running_service() {
+    let mut test = Test::new("memory=200Mi");
+    let earlier = test.volume().current;
+    test.move_to(2);
+    let current = test.volume().current;
+    test.run(&format!("bye n1; hello n1 memory=100Mi level={}", FeatureLevel::NEWEST.0));
+    assert_contains(&test.adopt(Some(earlier.id)), "that copy is on node n1, which has too little memory");
+    assert_eq!(test.writers(), [current]);
+}
+
+#[test]
 fn keeps_earlier_copies_for_a_day_of_true_time_if_the_clock_jumps() {
     for jump in ["25h", "-25h", "90000h"] {
         let mut test = Test::new("");
