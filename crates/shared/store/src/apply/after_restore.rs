@@ -68,7 +68,13 @@ impl State {
         Arc::make_mut(&mut self.after_restore).unchecked.remove(&node);
         let mut changes = Changes { nodes: [node].into(), ..Changes::default() };
         let Some(running) = running else { return (Outcome::Done, changes) };
-        let wanted = self.replicas_on(node).filter(|it| it.run.is_none() && it.desired == Desired::Running);
+        // The node may have given the resources of a prepared replica to those that it reports.
+        let is_expected = |replica: &Replica| match replica.desired {
+            Desired::Running => true,
+            Desired::Prepared => self.level >= FeatureLevel::GOVERNING_RELEASES,
+            Desired::Stopped => false,
+        };
+        let wanted = self.replicas_on(node).filter(|it| it.run.is_none() && is_expected(it));
         let gone: Vec<_> = wanted.filter(|it| running.iter().all(|one| one.id != it.id)).cloned().collect();
         for replica in gone {
             self.stop(&replica.service, replica.id, StopReason::Surplus, at, &mut changes);

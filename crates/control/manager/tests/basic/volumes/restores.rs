@@ -1,7 +1,7 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
 use data_planner::{Choice, Recovery};
-use model::{BackupSubject, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
+use model::{BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
 use store::{BackupChange, ReportedCopies};
 
 use super::{Test, assert_contains, data};
@@ -70,7 +70,31 @@ fn nothing_is_placed_on_a_returning_node_before_the_restored_state_has_its_repli
     test.run(&format!("bye n1; {hello}; cordon # n2; cordon # n3; apply # web memory=200Mi"));
     let backup = test.backup();
     test.run("scale # web 2");
-    let running = test.view().state.replicas().map(|replica| RunningReplica {
+    report_running(&mut test, NodeId(1));
+    test.script.cluster.restore(backup);
+    test.run("hello n2; hello n3; tick 200; apply # other memory=200Mi");
+    test.script.line(&hello, "hello");
+    let placed = test.view().state.replicas_on(NodeId(1)).map(|it| it.service.name.as_str());
+    assert_eq!(Vec::from_iter(placed), ["web", "web"]);
+}
+
+#[test]
+fn a_restored_state_stops_a_prepared_replica_whose_node_has_moved_on() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # web partition=stop");
+    test.script.line("apply #100 web partition=stop say=2", "apply");
+    let backup = test.backup();
+    let prepared = backup.replicas().find(|replica| replica.desired == Desired::Prepared).unwrap().id;
+    test.run("delete # web; obey; tick");
+    report_running(&mut test, NodeId(1));
+    test.script.cluster.restore(backup);
+    test.run("hello n1; hello n2; hello n3");
+    assert_eq!(test.view().state.replica(prepared), None);
+}
+
+/// Lets a node name its present replicas in its next hello.
+fn report_running(test: &mut Test, node: NodeId) {
+    let running = test.view().state.replicas_on(node).map(|replica| RunningReplica {
         id: replica.id,
         service: replica.service.clone(),
         slot: replica.slot,
@@ -81,10 +105,5 @@ fn nothing_is_placed_on_a_returning_node_before_the_restored_state_has_its_repli
         images: Default::default(),
     });
     let running = running.collect();
-    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().running = Some(running);
-    test.script.cluster.restore(backup);
-    test.run("hello n2; hello n3; tick 200; apply # other memory=200Mi");
-    test.script.line(&hello, "hello");
-    let placed = test.view().state.replicas_on(NodeId(1)).map(|it| it.service.name.as_str());
-    assert_eq!(Vec::from_iter(placed), ["web", "web"]);
+    test.script.cluster.agents.get_mut(&node).unwrap().running = Some(running);
 }
