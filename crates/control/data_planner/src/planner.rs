@@ -139,7 +139,7 @@ impl Task {
             }
             Work::Save(_) | Work::Check | Work::Prune => {
                 self.copy_in(state, subject) == self.copy_of(subject)
-                    && state.backups().restore(subject).is_none()
+                    && (self.node.is_err() || state.backups().restore(subject).is_none())
             }
         };
         state.backups().destination() == self.state.backups().destination()
@@ -281,8 +281,9 @@ impl Planner {
         }
         for (_, subject) in due {
             match &subject {
-                _ if self.runs(&subject) || state.backups().restore(&subject).is_some() => {}
+                _ if self.runs(&subject) => {}
                 BackupSubject::Volume(key) => self.begin_group(cluster, key, now),
+                _ if state.backups().restore(&subject).is_some() => {}
                 _ => self.begin_on_any_node(cluster, subject, now),
             }
         }
@@ -297,8 +298,10 @@ impl Planner {
         let source = |key: &VolumeKey| VolumeKey { slot: slot.unwrap_or(key.slot), ..key.clone() };
         let node_of = |key: &VolumeKey| Some(state.volumes().get(&source(key))?.current.node);
         let Some(node) = node_of(key) else { return };
+        let restore = |key: &VolumeKey| state.backups().restore(&BackupSubject::Volume(key.clone()));
+        let is_requested = |key| state.backups().of_volume(key).is_some_and(|it| it.requested.is_some());
         let is_changing = |key: &VolumeKey| {
-            state.backups().restore(&BackupSubject::Volume(key.clone())).is_some()
+            restore(key).is_some()
                 || state.volumes().transfer_of(&source(key)).is_some_and(|transfer| transfer.is_switching())
         };
         // A failover restores these together, so they have to be of one moment, whichever of them is due.
@@ -314,17 +317,20 @@ impl Planner {
             group.iter().filter(|key| state.is_backed_up(key)).filter_map(|key| state.volumes().get(key));
         let volumes: Vec<_> = volumes.filter(|volume| node_of(&volume.key) == Some(node)).collect();
         let name = state.node_name(node);
+        // The backup stays due, but users and deploys must not wait for a restore or a node that may never be ready.
+        let has_failed_restore =
+            volumes.iter().any(|it| restore(&it.key).is_some_and(|it| it.failure.is_some()));
         let node = match observed.node(node).filter(|_| observed.is_ready(node)) {
+            _ if has_failed_restore && is_requested(key) => {
+                Err("its restore has not succeeded yet; `wharf backup status` shows why".to_owned())
+            }
             _ if volumes.iter().any(|it| is_changing(&it.key)) => return,
             _ if volumes.iter().any(|it| cluster.newer(&source(&it.key)).is_some()) => {
                 Err("a node has newer data than the cluster knows".to_owned())
             }
             Some(report) if report.level >= FeatureLevel::BACKUPS => Ok(node),
             Some(_) => Err(format!("the agent of node {name} is too old for backups; upgrade it")),
-            // The backup stays due for the return of the node, but users must not wait for that.
-            None if state.node(node).is_none_or(|it| it.down_since.is_some())
-                && state.backups().of_volume(key).is_some_and(|it| it.requested.is_some()) =>
-            {
+            None if state.node(node).is_none_or(|it| it.down_since.is_some()) && is_requested(key) => {
                 Err(format!("node {name} is lost"))
             }
             None => return,
@@ -335,7 +341,6 @@ impl Planner {
             volumes.iter().map(|it| (BackupSubject::Volume(it.key.clone()), it.created_at.0)).collect();
         let mut backup = StoredBackup { keep, ..self.new_backup(state, subjects, now) };
         backup.details.is_of_preview = state.preview(&key.namespace).is_some();
-        let is_requested = |key| state.backups().of_volume(key).is_some_and(|it| it.requested.is_some());
         backup.details.is_frequent =
             fails_over(state, key) && !volumes.iter().any(|it| is_requested(&it.key));
         backup.details.data_time = volumes.iter().map(|volume| state.data_time(volume, now.cluster)).min();

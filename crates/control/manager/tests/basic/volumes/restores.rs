@@ -1,6 +1,6 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
-use data_planner::{Choice, Recovery};
+use data_planner::{Choice, Recovery, Work};
 use model::{BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
 use store::{BackupChange, ReportedCopies};
 
@@ -25,6 +25,28 @@ fn a_move_or_an_adoption_deletes_what_the_overtaken_restore_has_fetched() {
         assert_ne!(test.volume().current.node, NodeId(2));
         assert!(test.directories().iter().all(|copy| copy.id != fetched), "adopted: {is_adopted}");
     }
+}
+
+#[test]
+fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed() {
+    let mut test = Test::new("");
+    test.set_up_backups();
+    let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
+    test.lose(1, 0);
+    let recovery = Recovery([(subject.clone(), (subject.clone(), backups.first()))].into());
+    let restores = recovery.restores(&test.view().state, RestoreCause::LostHost, None, &mut IdSource::new(1));
+    test.change_backups(BackupChange::Restore { restores, lost: Some(NodeId(1)) });
+    test.change_backups(BackupChange::Request { subjects: [subject].into() });
+    let [restore] = &test.tasks()[..] else { panic!("{:?}", test.tasks()) };
+    assert!(matches!(restore.work, Work::Restore(_)));
+    test.change_backups(restore.record(
+        restore.subjects.clone(),
+        Err("503".to_owned()),
+        test.script.cluster.now,
+    ));
+    let [backup] = &test.tasks()[..] else { panic!("{:?}", test.tasks()) };
+    assert_contains(backup.node.as_ref().unwrap_err(), "its restore has not succeeded yet");
+    assert!(backup.is_wanted(&test.view().state));
 }
 
 #[test]
