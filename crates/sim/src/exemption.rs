@@ -55,6 +55,20 @@ pub enum Exemption {
     StartedInPlace,
     /// The undo of a release returns to a bad revision whose rollout that release had replaced before it could fail.
     UndoToUntried,
+    /// After an unfinished rollout, the errors of a good release are compared with a revision that may never have served.
+    UntriedRival,
+    /// A volume is not backed up while it changes to another copy, which ends by `Transfer::MAX_SWITCH`.
+    BackupDuringSwitch,
+    /// A replica returns with older data of a volume that the recovery of another host has given up.
+    RemnantOfVolume,
+    /// The undo of a release has returned the template, and a new leader has yet to return the settings.
+    HalfOfUndo,
+    /// A rollout starts nothing after a failed transfer, because a user has deleted its dependency.
+    MissingDependency,
+    /// A node has missed the rollout of a global service, and keeps its replica while the successor fails.
+    MissedGlobalRollout,
+    /// A namespace was deleted while a node was down. Its replicas there reserve nothing during their grace period.
+    ClearedOnLostNode,
 }
 
 impl Exemption {
@@ -83,6 +97,13 @@ impl Exemption {
             | Exemption::MemberDisplacedByRestore
             | Exemption::FailedWayBack
             | Exemption::UndoToUntried
+            | Exemption::UntriedRival
+            | Exemption::BackupDuringSwitch
+            | Exemption::RemnantOfVolume
+            | Exemption::HalfOfUndo
+            | Exemption::ClearedOnLostNode
+            | Exemption::MissingDependency
+            | Exemption::MissedGlobalRollout
             | Exemption::StartedInPlace
             | Exemption::StoppingPrimary => 5,
         }

@@ -40,6 +40,8 @@ pub(crate) struct Host {
     ever_started: BTreeSet<ContainerId>,
     /// The replicas whose end the node has reported, which frees their resources.
     pub(crate) reported_ended: BTreeSet<ReplicaId>,
+    /// The replicas that the clearing of a namespace has forgotten while the node was down.
+    pub(crate) cleared: BTreeSet<ReplicaId>,
     number: u8,
     next_address: u16,
     next_pid: u32,
@@ -93,6 +95,7 @@ impl Host {
             not_serving: BTreeMap::new(),
             ever_started: BTreeSet::new(),
             reported_ended: BTreeSet::new(),
+            cleared: BTreeSet::new(),
             number: index as u8 + 1,
             next_address: 1,
             next_pid: 100,

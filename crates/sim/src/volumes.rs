@@ -194,10 +194,9 @@ impl World {
             }
             let is_left_over = self.volumes.abandoned.contains(copy)
                 && (!self.is_wanted(id.replica) || self.connected_server(node, Millis::ZERO).is_none());
-            // A returning replica may still have older data of a volume that was given up with another host.
             let is_remnant = last.is_none() && self.volumes.given_up.contains(volume);
-            let is_checked = !self.volumes.forked.contains(volume) && !is_left_over && !is_remnant;
-            if is_checked && has != last {
+            let is_checked = !self.volumes.forked.contains(volume) && !is_left_over;
+            if is_checked && has != last && !self.cx.exempts(Exemption::RemnantOfVolume, is_remnant) {
                 let detail = format!("{id} on node {node}: copy {copy} of {volume} has {has:?} of {last:?}");
                 self.cx.violate("replicas start with all data", detail);
             }

@@ -167,14 +167,19 @@ impl World {
         let is_accounted = host.running().all(|(other, _)| !self.is_lost_in_restore(node, other.replica));
         let has_returned = host.reported_ended.contains(&id.replica)
             || host.running().any(|(other, _)| host.reported_ended.contains(&other.replica));
+        let has_cleared = host.running().any(|(other, _)| host.cleared.contains(&other.replica));
         let has_room = || match host.has_room(&id, &assignment.template) {
             Err(_) if !is_accounted || self.cx.exempts(Exemption::StartedInPlace, has_returned) => Ok(()),
+            Err(_) if self.cx.exempts(Exemption::ClearedOnLostNode, has_cleared) => Ok(()),
             result => result,
         };
         if let Err(detail) = host.may_start(&id).and_then(|()| has_room()) {
             self.cx.violate("containers start only once, alone and with enough resources", detail);
         }
         let (now, calm) = (self.cx.now, self.cx.calm);
+        if id.container.as_str() == "main" {
+            self.primary.note_start(id.replica, now);
+        }
         let mut lifecycle = match id.container.as_str() {
             "main" => match Task::of(&assignment.template.main) {
                 Some(task) => task.lifecycle(now, &mut self.cx.random),

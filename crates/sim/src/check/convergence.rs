@@ -332,6 +332,14 @@ fn unplaced(cx: &Context, view: &View) -> Option<String> {
                     state.explain_outdated(&waiting.service, waiting.revision).is_some(),
                 )
             })?;
+            let copies = store::ReportedCopies { state, observed: &view.observed };
+            let has_lost_newer_copy = state.volume_uses(one).iter().any(|used| {
+                let is_held = |newer| copies.held(&used.key).any(|(copy, _)| copy.id == newer);
+                copies.newer(&used.key).is_some_and(|newer| !is_held(newer))
+            });
+            if cx.exempts(Exemption::LostVolumes, has_lost_newer_copy) {
+                return None;
+            }
             Some(format!(
                 "{replica} could be placed on {}, waiting on {:?}",
                 node.0,

@@ -54,7 +54,10 @@ fn replicas_on(node: &Node, service: &Service) -> usize {
                 || record.carried_out.halts()
                 || node.host.main_of(record.id()).is_some())
     });
-    present.count()
+    // A prepared replica has no process, so it counts only if it is alone.
+    let (prepared, started): (Vec<_>, Vec<_>) =
+        present.partition(|record| record.assignment.desired == model::Desired::Prepared);
+    started.len().max(prepared.len())
 }
 
 fn expected(state: &State, node: &Node, service: &Service) -> RangeInclusive<usize> {

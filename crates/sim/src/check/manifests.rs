@@ -4,7 +4,7 @@ use manifest::{Declared, Form};
 use model::{Service, ServiceDeclaration, ServiceSpec};
 use store::State;
 
-use crate::world::World;
+use crate::{Exemption, world::World};
 
 impl World {
     /// Checks a service in a committed state, if its generation or its revision is new.
@@ -12,25 +12,24 @@ impl World {
         if old.is_some_and(|old| (old.generation, old.revision) == (service.generation, service.revision)) {
             return;
         }
-        // The undo of a release returns the template and the settings in two entries, which a new leader completes.
-        if state.open_releases().any(|release| release.state == model::ReleaseState::Failing) {
-            return;
-        }
         if old.is_none_or(|old| old.spec != service.spec) {
-            self.check_manifest("stored specs are valid manifests", service, &service.spec);
+            self.check_manifest(state, "stored specs are valid manifests", service, &service.spec);
         }
         // A rollback keeps the spec, and runs its settings with an earlier template.
         if let Some(earlier) = state.target_template(service).filter(|it| **it != *service.spec.template) {
             let mut running = service.spec.with_template(earlier.clone());
             running.placement.one_per = scheduler::one_per(state, service).cloned();
-            self.check_manifest("rollbacks run valid manifests", service, &running);
+            self.check_manifest(state, "rollbacks run valid manifests", service, &running);
         }
     }
 
-    fn check_manifest(&mut self, rule: &'static str, service: &Service, spec: &ServiceSpec) {
+    fn check_manifest(&mut self, state: &State, rule: &'static str, service: &Service, spec: &ServiceSpec) {
         // The annotations of plans are long, and only cost time.
         let declared = Declared { spec, annotations: &Default::default(), ..service.into() };
-        if let Err(errors) = manifest::parse("manifest", &manifest::to_yaml(declared, Form::Short)) {
+        let is_undoing = state.open_releases().any(|release| release.state == model::ReleaseState::Failing);
+        if let Err(errors) = manifest::parse("manifest", &manifest::to_yaml(declared, Form::Short))
+            && !self.cx.exempts(Exemption::HalfOfUndo, is_undoing)
+        {
             let Service { key, generation, revision, .. } = service;
             self.cx.violate(rule, format!("{key}, generation {generation}, revision {revision}: {errors}"));
         }

@@ -34,6 +34,13 @@ impl Primary {
     pub(crate) fn is(&self, member: ReplicaId) -> bool {
         self.elected.is_some_and(|(id, _)| id == member)
     }
+
+    /// Notes a new process of a member. Only the earlier one could believe that it was still the primary.
+    pub(crate) fn note_start(&mut self, member: ReplicaId, now: Timestamp) {
+        if self.deposed.take_if(|id| *id == member).is_some() {
+            self.stepped_down = Some((member, now));
+        }
+    }
 }
 
 impl World {

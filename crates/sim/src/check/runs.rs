@@ -174,6 +174,15 @@ impl World {
             self.follow_volumes(&before, &after);
             self.follow_releases(&before, &after);
             self.follow_history(&after);
+            for node in &mut self.nodes {
+                let is_down = before.node(node.info.id).is_some_and(|stored| stored.down_since.is_some());
+                let cleared = before.replicas_on(node.info.id).filter(|replica| {
+                    is_down
+                        && before.is_clearing(&replica.service.namespace)
+                        && after.replica(replica.id).is_none()
+                });
+                node.host.cleared.extend(cleared.map(|replica| replica.id));
+            }
             for known in self.attempts.known.values_mut() {
                 known.is_of_deleted |= after.service(&known.run.service).is_none();
             }

@@ -221,10 +221,10 @@ impl World {
     fn check_bad(&mut self, before: &State, service: &Service, reason: &str) {
         let is_good =
             before.revision(&service.key, service.revision).is_some_and(|one| !is_bad(&one.template));
-        // After an unfinished rollout, the revision for the comparison may never have served.
         let rival = store::compared_revision(service).and_then(|old| before.revision(&service.key, old));
-        let has_rival = rival.is_none_or(|one| one.status == model::RevisionStatus::Stable);
-        if reason.starts_with("too many 5xx") && is_good && has_rival && !self.backups.was_restored() {
+        let is_untried = rival.is_some_and(|one| one.status != model::RevisionStatus::Stable);
+        let is_wrong = reason.starts_with("too many 5xx") && is_good && !self.backups.was_restored();
+        if is_wrong && !self.cx.exempts(crate::Exemption::UntriedRival, is_untried) {
             self.cx.violate("good releases do not fail for errors", format!("{}: {reason}", service.key));
         }
     }

@@ -214,11 +214,12 @@ impl World {
         }
         let is_late = |key: &VolumeKey| {
             let last = self.volumes.offsite.saved.iter().rfind(|it| it.volume == *key);
+            let is_switching =
+                state.volumes().transfer_of(key).is_some_and(|transfer| transfer.is_switching());
             state.backup_users(key).any(|user| user.spec.backup.schedule.is_some())
                 && self.volumes.writers_of(key).next().is_some()
-                // A switch ends by `Transfer::MAX_SWITCH`.
-                && !state.volumes().transfer_of(key).is_some_and(|transfer| transfer.is_switching())
                 && last.is_none_or(|it| self.cx.now.since(it.at) > MAX_AGE)
+                && !self.cx.exempts(Exemption::BackupDuringSwitch, is_switching)
         };
         let late = state.backup_subjects().find(|it: &BackupSubject| it.volume().is_some_and(is_late))?;
         Some(format!("{late} has no recent backup: {:?}", state.backups().record(&late)))

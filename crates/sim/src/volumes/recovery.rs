@@ -85,9 +85,10 @@ impl World {
         // Its replicas may have to wait for a migration, or for a service that has not come up.
         let is_paused = |needed: &Service| matches!(needed.rollout.phase, RolloutPhase::Paused { .. });
         let service = service.filter(|service| {
+            let lacks_dependency = !service.rollout.phase.is_over()
+                && service.dependencies().any(|key| state.service(&key).is_none());
             service.rollout.awaited_run.is_none()
-                && (service.rollout.phase.is_over()
-                    || service.dependencies().all(|key| state.service(&key).is_some()))
+                && !self.cx.exempts(Exemption::MissingDependency, lacks_dependency)
                 && (!is_paused(service) || !state.all_dependencies(service).into_values().any(is_paused))
         });
         let service =

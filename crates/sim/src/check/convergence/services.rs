@@ -55,6 +55,13 @@ impl World {
             {
                 None
             }
+            // A step waits for its first request, which replicas that were paused at their start never get.
+            RolloutPhase::Progressing
+                if service.rollout.stage.is_some()
+                    && self.cx.exempts(Exemption::HaltedService, service.halt().is_some()) =>
+            {
+                None
+            }
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
                 Some(format!("{key}: {:?}, waiting on {:?}", service.rollout, view.waiting_on(key)))
             }
@@ -68,10 +75,11 @@ impl World {
                 let strange = replicas.iter().find(|replica| replica.revision != service.revision);
                 let doubled = replicas.len() != required.len()
                     && !self.cx.exempts(Exemption::NowhereToMove, cannot_move(view, service, &replicas));
-                // A node has missed the rollout of a global service, and keeps its replica while the successor fails.
                 let is_failing =
                     |new: &&Replica| new.revision == service.revision && !self.converges(view, new);
-                if service.spec.mode == Mode::Global && strange.is_some() && replicas.iter().any(is_failing) {
+                let was_missed =
+                    service.spec.mode == Mode::Global && strange.is_some() && replicas.iter().any(is_failing);
+                if self.cx.exempts(Exemption::MissedGlobalRollout, was_missed) {
                     return None;
                 }
                 (doubled || strange.is_some()).then(|| format!("{key}: has {replicas:?}"))
