@@ -464,5 +464,6 @@ fn ended_early(state: &State, service: &Service, replica: &SlotReplica<'_>, now:
         let template = &revision.template;
         !template.ports.is_empty() || template.main.health.readiness.is_some()
     });
-    answers_requests && !seen.was_ever_ready_for(service.spec.update.min_ready, now)
+    let is_in_stage = service.stage().is_some() && replica.revision == service.rollout.to;
+    answers_requests && (is_in_stage || !seen.was_ever_ready_for(service.spec.update.min_ready, now))
 }

@@ -28,7 +28,7 @@ pub(crate) struct SlotReplica<'a> {
     /// When the session of a silent node ended, as far as this leader knows.
     pub(crate) silent_since: Option<Timestamp>,
     pub(crate) observed: Option<&'a Observed>,
-    /// The replica is meant to answer requests, but ended by itself and was never available.
+    /// The replica is meant to answer requests, but ended by itself before it was available, or during a stage.
     pub(crate) ended_early: bool,
     /// A user has stopped or paused the service, and the node keeps the replica in that state.
     pub(crate) is_halted: bool,

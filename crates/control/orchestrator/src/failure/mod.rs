@@ -217,21 +217,23 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
 /// Returns the reason why a replica counts as failed, with its name; `None` if it has not failed.
 pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let seen = replica.observed?;
-    if seen.was_ever_ready_for(draft.service.spec.update.min_ready, draft.now)
-        && replica.closed_port.is_none()
-    {
+    let min_ready = draft.service.spec.update.min_ready;
+    let was_available = seen.was_ever_ready_for(min_ready, draft.now);
+    if was_available && replica.closed_port.is_none() && !replica.ended_early {
         let in_watch = || crashed_in_watch(draft, seen).or_else(|| unready_in_watch(draft, replica));
         let words = watch::covers(draft, replica).then(in_watch)??;
         return Some(format!("{} {words}", label(draft, replica)));
     }
     let early = || {
-        let min_ready = draft.service.spec.update.min_ready;
-        replica.ended_early.then(|| format!("{} before it was ready for {min_ready}", failure_words(seen)))
+        replica.ended_early.then(|| match was_available {
+            true => format!("{} during a step", failure_words(seen)),
+            false => format!("{} before it was ready for {min_ready}", failure_words(seen)),
+        })
     };
     let words = early()
         .or_else(|| Some(format!("failed: {}", seen.hooks.failure.as_ref()?)))
         .or_else(|| ended_for_good(seen))
-        .or_else(|| ended_too_often(draft, seen, draft.service.spec.update.min_ready))
+        .or_else(|| ended_too_often(draft, seen, min_ready))
         .or_else(|| missed_deadline(draft, replica))?;
     Some(format!("{} {words}", label(draft, replica)))
 }
