@@ -79,12 +79,16 @@ fn stop_outdated(draft: &mut Draft<'_>) {
     stop_silent(draft, available);
 }
 
-/// Stops the replicas that an earlier rollout has only prepared. Nothing starts them, and they would keep their slots
-/// from being filled.
+/// Stops the outdated replicas that are only prepared. Nothing else starts them, and they would keep their slots from
+/// being filled. An evicted one stays until its turn has come, and starts if its successor would take the same place.
 fn stop_never_started(draft: &mut Draft<'_>) {
-    for old in all_outdated(draft) {
-        if old.desired == Desired::Prepared && old.revision != draft.target {
-            draft.stop(&old, StopReason::Replaced { by: draft.target });
+    for old in all_outdated(draft).iter().filter(|old| old.desired == Desired::Prepared) {
+        let is_its_turn = vacancy::is_vacated(draft, old.slot) && vacancy::may_run_in(draft, old.slot);
+        if is_its_turn && has_returned(draft, old) {
+            draft.start(old);
+        } else if is_its_turn || old.revision != draft.target {
+            let reason = stop_reason(draft, old);
+            draft.stop(old, reason);
         }
     }
 }
