@@ -287,12 +287,24 @@ impl State {
                 .volume()
                 .filter(|key| key.namespace == replica.service.namespace)
                 .filter(|key| !self.has_data(key) || restore.cause == RestoreCause::InPlace)?;
-            let holds_namespace = restore.cause == RestoreCause::LostCluster;
+            let holds_namespace =
+                restore.cause == RestoreCause::LostCluster && !self.may_follow(key, replica);
             let is_needed = || {
                 let uses = self.volume_uses(replica);
                 self.volume_group(uses.iter().map(|one| &one.key)).volumes.contains(key)
             };
             (holds_namespace || is_needed()).then_some(key)
         })
+    }
+
+    /// Whether the rule `with` may keep a volume from getting a node until a replica has one, also through other services.
+    fn may_follow(&self, volume: &VolumeKey, replica: &Replica) -> bool {
+        let mut neighbours = self.services_in(&volume.namespace);
+        neighbours.any(|other| other.spec.placement.with.contains(&replica.service.name))
+            && self
+                .volume_group([volume])
+                .users
+                .iter()
+                .any(|user| !user.service.spec.placement.with.is_empty())
     }
 }

@@ -5,6 +5,7 @@ use model::{BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause
 use store::{BackupChange, ReportedCopies};
 
 use super::{Test, assert_contains, data};
+use crate::spec::key;
 
 #[test]
 fn a_move_or_an_adoption_deletes_what_the_overtaken_restore_has_fetched() {
@@ -61,6 +62,22 @@ fn the_problem_of_a_volume_names_all_services_that_wait_for_it_after_the_loss_of
     test.change_backups(BackupChange::Restore { restores, lost: None });
     test.run("apply # web; apply # other in=shop");
     assert_contains(&test.problems(), "`wharf backup status` shows the progress [db] [web]\n");
+}
+
+#[test]
+fn a_volume_that_follows_another_service_is_restored_after_the_loss_of_a_cluster() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # cache + db volume=data with=cache; uncordon # n2");
+    test.set_up_backups();
+    let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
+    test.run("cordon # n2; rm # n1 by force");
+    let recovery = Recovery([(subject.clone(), (subject, backups.first()))].into());
+    let restores =
+        recovery.restores(&test.view().state, RestoreCause::LostCluster, None, &mut IdSource::new(1));
+    test.change_backups(BackupChange::Restore { restores, lost: None });
+    test.run("uncordon # n2; apply # web");
+    assert_eq!(test.tasks()[0].node, Ok(NodeId(2)));
+    assert!(test.view().state.replicas_of(&key("web")).all(|replica| replica.node.is_none()));
 }
 
 #[test]
