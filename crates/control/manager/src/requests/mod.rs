@@ -397,11 +397,16 @@ impl<C: Codec> Manager<C> {
         template: ReplicaTemplate,
     ) -> Apply {
         let hash = self.hash(&template);
+        let mut spec = service.spec.with_template(template);
+        // A failed deploy may have added the rule, which would keep these replicas from their volume.
+        if spec.replicas > 1 && spec.template.shared_volumes().next().is_some() {
+            spec.placement.one_per = None;
+        }
         Apply {
             service: service.key.clone(),
             labels: service.labels.clone(),
             annotations: service.annotations.clone(),
-            spec: service.spec.with_template(template),
+            spec,
             hash,
             expects: None,
             schedule_from: None,

@@ -310,6 +310,10 @@ fn a_rollback_to_a_shared_volume_keeps_all_replicas_although_the_failed_deploy_s
     test.run("cordon # n1; cordon # n2; cordon # n3; apply # a replicas=2 one-per=node; advance 900s");
     test.run("uncordon # n1; scale # a 3");
     assert_eq!(test.placed("a"), "1@1:n1 2@1:n1 3@1:n1");
+    test.run("restart # a; advance 60s");
+    test.run("advance 60s");
+    test.run("advance 60s");
+    assert_eq!(test.placed("a"), "1@3:n1 2@3:n1 3@3:n1");
 }
 
 #[test]
