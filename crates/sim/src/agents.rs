@@ -36,6 +36,8 @@ pub(crate) struct Node {
     /// The number of actions after which the agent crashes.
     pub(crate) crash_after: Option<u32>,
     pub(crate) unreachable_until: Timestamp,
+    /// The last step of an agent that was shutting down.
+    pub(crate) closing_at: Timestamp,
     pub(crate) without_agent_until: Timestamp,
     /// Set if the host is off for good: the time from which users ask to remove the node.
     pub(crate) removed_from: Option<Timestamp>,
@@ -108,6 +110,7 @@ impl Node {
             host,
             crash_after: None,
             unreachable_until: Timestamp(0),
+            closing_at: Timestamp(0),
             without_agent_until: Timestamp(0),
             removed_from: None,
             disk_failure: None,
@@ -229,7 +232,9 @@ impl World {
     }
 
     fn end_if_closed(&mut self, node: usize) {
-        let Some(agent) = self.nodes[node].agent.as_mut().filter(|agent| agent.is_closing) else { return };
+        let Node { agent, closing_at, .. } = &mut self.nodes[node];
+        let Some(agent) = agent.as_mut().filter(|agent| agent.is_closing) else { return };
+        *closing_at = self.cx.now;
         if agent.core.is_closed() && agent.lists.is_empty() && agent.saving.is_none() {
             self.cx.log(format_args!("node {node}: agent has shut down"));
             let left = std::mem::take(&mut agent.deferred);
@@ -314,6 +319,7 @@ impl World {
         } else {
             self.nodes[node].ledger.abandon();
         }
+        self.note_decided_stops(node);
         for queue in agent.replica_actions.into_values().filter(|queue| queue.is_busy) {
             if let Some(order) = queue.orders.into_iter().next().filter(|_| self.cx.random.one_in(2)) {
                 self.cx.log(format_args!("node {node}: completed nevertheless: {order}"));

@@ -40,6 +40,8 @@ pub(crate) struct Host {
     ever_started: BTreeSet<ContainerId>,
     /// The replicas whose end the node has reported, which frees their resources.
     pub(crate) reported_ended: BTreeSet<ReplicaId>,
+    /// The slots in which such a replica has returned. Its successors take over the resources that it seems to have.
+    pub(crate) revived: BTreeSet<(ServiceKey, Slot)>,
     /// The replicas that the clearing of a namespace has forgotten while the node was down.
     pub(crate) cleared: BTreeSet<ReplicaId>,
     number: u8,
@@ -95,6 +97,7 @@ impl Host {
             not_serving: BTreeMap::new(),
             ever_started: BTreeSet::new(),
             reported_ended: BTreeSet::new(),
+            revived: BTreeSet::new(),
             cleared: BTreeSet::new(),
             number: index as u8 + 1,
             next_address: 1,

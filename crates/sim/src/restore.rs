@@ -142,9 +142,13 @@ impl World {
         )
     }
 
+    pub(crate) fn is_adopted(&self, replica: ReplicaId) -> bool {
+        self.backups.unknown.contains(&replica)
+    }
+
     /// Whether a node runs a replica that the restored backup lacks, so that the cluster does not know its volumes.
     pub(crate) fn runs_adopted(&self, node: &crate::agents::Node) -> bool {
-        node.host.running().any(|(id, _)| self.backups.unknown.contains(&id.replica))
+        node.host.running().any(|(id, _)| self.is_adopted(id.replica))
     }
 
     fn restart_checkers(&mut self, state: &State) {

@@ -136,7 +136,10 @@ impl World {
     }
 
     fn prepare(&mut self, node: usize, assignment: &Assignment, address: Option<Ipv4Addr>) -> Event {
-        let replica = assignment.replica;
+        let (replica, host) = (assignment.replica, &mut self.nodes[node].host);
+        if host.reported_ended.contains(&replica) {
+            host.revived.insert((assignment.service.clone(), assignment.slot));
+        }
         if !self.cx.calm && self.cx.random.one_in(15) {
             return Event::Prepared { replica, result: Err(ActionError::of_node("no luck")) };
         }
@@ -165,8 +168,8 @@ impl World {
         }
         let host = &self.nodes[node].host;
         let is_accounted = host.running().all(|(other, _)| !self.is_lost_in_restore(node, other.replica));
-        let has_returned = host.reported_ended.contains(&id.replica)
-            || host.running().any(|(other, _)| host.reported_ended.contains(&other.replica));
+        let has_returned = host.revived.contains(&(assignment.service.clone(), assignment.slot))
+            || host.running().any(|(_, other)| host.revived.contains(&other.slot));
         let has_cleared = host.running().any(|(other, _)| host.cleared.contains(&other.replica));
         let has_room = || match host.has_room(&id, &assignment.template) {
             Err(_) if !is_accounted || self.cx.exempts(Exemption::StartedInPlace, has_returned) => Ok(()),

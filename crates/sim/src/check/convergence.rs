@@ -281,11 +281,10 @@ impl World {
                     return None;
                 }
                 // The replica was adopted before its node had fetched values that only the lost state had.
-                let is_outdated = view.state.explain_outdated(&replica.service, replica.revision).is_some();
                 let lacks_values = World::lacks_values(view, &node.ledger.get(id)?.assignment);
                 if self.cx.exempts(
-                    Exemption::OutdatedService,
-                    is_outdated && lacks_values && phase == Some(Phase::Preparing),
+                    Exemption::ReplicaUnknownAfterRestore,
+                    self.is_adopted(id) && lacks_values && phase == Some(Phase::Preparing),
                 ) {
                     return None;
                 }

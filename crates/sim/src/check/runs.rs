@@ -164,6 +164,16 @@ impl Attempts {
 }
 
 impl World {
+    /// Records the timeouts that an agent has decided on before its crash. It may not have sent their signals.
+    pub(crate) fn note_decided_stops(&mut self, node: usize) {
+        for (id, known) in &mut self.attempts.known {
+            let failure = self.nodes[node].ledger.get(*id).and_then(|record| record.failure.as_ref());
+            if let Some(execution) = &mut known.execution {
+                execution.is_stopped |= failure.is_some_and(|reason| reason.starts_with("timed out"));
+            }
+        }
+    }
+
     /// Checks the entries that were committed since the last call.
     pub(crate) fn follow_commits(&mut self) {
         while let Some(at) =

@@ -30,6 +30,8 @@ pub(crate) struct Schedules {
     ran: BTreeMap<(ServiceKey, Timestamp), RunId>,
     /// The time of day up to which each time has a run or an event.
     accounted: BTreeMap<ServiceKey, Timestamp>,
+    /// The time of day at the restore of the cluster.
+    restored_at: Timestamp,
 }
 
 impl Schedules {
@@ -46,6 +48,7 @@ impl Schedules {
     pub(crate) fn note_restore(&mut self, wall: Timestamp) {
         self.ran.retain(|(_, at), _| *at <= wall);
         self.accounted.clear();
+        self.restored_at = wall;
     }
 }
 
@@ -53,6 +56,11 @@ impl World {
     /// Records that a program has started with a scheduled time in its variable.
     pub(super) fn scheduled_time_runs(&mut self, attempt: &KnownAttempt, time: &str) {
         let RunId { service, number, .. } = &attempt.run;
+        // As in `note_restore`, for an attempt that its node starts only now.
+        let is_later = matches!(attempt.cause, RunCause::Schedule { at } if at > self.schedules.restored_at);
+        if attempt.precedes_restore && is_later {
+            return;
+        }
         let mut others =
             self.schedules.ran.iter().filter(|((of, _), run)| of == service && **run != attempt.run);
         if let Some((_, first)) = others.find(|((_, at), _)| utc(*at) == time) {

@@ -68,12 +68,20 @@ impl World {
         for task in due {
             let result = task.is_wanted(&view.state).then(|| self.run_backup_task(&task, &view)).flatten();
             self.volumes.offsite.ending.push((task.clone(), matches!(result, Some(Ok(_)))));
-            if let Some(result) = result {
-                self.user_asks_now(UserRequest::Plain(Request::Backup(task.record(
-                    task.subjects.clone(),
-                    result,
-                    now.wall,
-                ))));
+            let Some(result) = result else { continue };
+            // As in the server, a volume without data has a result of its own.
+            let stored = result.as_ref().ok().and_then(Option::as_ref);
+            let (done, skipped): (Vec<_>, Vec<_>) = task
+                .subjects
+                .iter()
+                .cloned()
+                .partition(|it| stored.is_none_or(|backup| backup.subjects.contains_key(it)));
+            for (subjects, result) in [(skipped, Ok(None)), (done, result)] {
+                if !subjects.is_empty() {
+                    self.user_asks_now(UserRequest::Plain(Request::Backup(
+                        task.record(subjects, result, now.wall),
+                    )));
+                }
             }
         }
     }

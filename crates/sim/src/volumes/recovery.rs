@@ -93,6 +93,11 @@ impl World {
         });
         let service =
             service.filter(|service| !self.cx.exempts(Exemption::HaltedService, service.halt().is_some()));
+        let service = service.filter(|service| {
+            let mut unplaced = state.replicas_of(&service.key).filter(|replica| replica.node.is_none());
+            let is_outdated = unplaced.any(|it| state.explain_outdated(&it.service, it.revision).is_some());
+            !self.cx.exempts(Exemption::OutdatedService, is_outdated)
+        });
         let is_wanted = service.is_some_and(|service| volume.slot.get() <= service.wanted());
         // A replica that has ended by itself is replaced only after a pause, if at all.
         let slot = service.into_iter().flat_map(|service| state.replicas_of(&service.key));
