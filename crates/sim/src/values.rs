@@ -114,13 +114,13 @@ impl World {
             given = current.filter(|_| !given.is_empty()).map(|content| content.id).into_iter().collect();
         }
         // A node without a server may start replicas whose service no longer exists.
-        // A restored state adopts a replica under a revision number of its own.
-        let is_wanted = state.replica(id.replica).is_some_and(|replica| {
-            replica.desired != Desired::Stopped && replica.revision == assignment.revision
-        });
+        let is_wanted = state.replica(id.replica).is_some_and(|replica| replica.desired != Desired::Stopped);
         let revision = state.revision(&assignment.service, assignment.revision).filter(|_| is_wanted);
         let expected = revision.map(|revision| contents_of(&revision.template));
-        if expected.as_ref().is_some_and(|expected| *expected != given) {
+        // A restored state adopts a replica under a revision of its own.
+        if expected.as_ref().is_some_and(|expected| *expected != given)
+            && !self.cx.exempts(crate::Exemption::ReplicaUnknownAfterRestore, self.is_adopted(id.replica))
+        {
             let detail = format!("{id} has {given:?}, its revision {expected:?}");
             self.cx.violate("replicas have the values of their revision", detail);
         }

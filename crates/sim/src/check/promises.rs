@@ -241,7 +241,12 @@ impl World {
             && used_secret(after, new) != secret(before)
             && !self.promises.with_earlier_secret.contains(&new.key);
         let was_scaled = |service: &Service| service.spec.replicas == 4;
-        if secret(after) != secret(before) || has_lost_secret || was_scaled(old) && !was_scaled(new) {
+        let was_set_meanwhile = after.history().any(|entry| {
+            entry.number > before.version().0
+                && entry.by_hand.as_ref().is_some_and(|it| it.starts_with("secret set"))
+        });
+        let has_other_secret = secret(after) != secret(before) || has_lost_secret;
+        if has_other_secret && !was_set_meanwhile || was_scaled(old) && !was_scaled(new) {
             let detail =
                 format!("{}: secret {:?}, {} replicas", new.key, used_secret(after, new), new.spec.replicas);
             self.cx.violate("the undo of a release changes only that release", detail);
