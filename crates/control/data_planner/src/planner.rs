@@ -27,6 +27,9 @@ const SHORT_TASK: Millis = Millis::from_secs(300);
 /// also spend long on one step.
 const FIRST_PATIENCE: Millis = Millis::from_secs(60);
 
+/// The attempts of a restore for which a requested backup of its volume waits.
+const AWAITED_ATTEMPTS: u32 = 3;
+
 /// The memory of one leader.
 #[derive(Debug)]
 pub struct Planner {
@@ -308,6 +311,7 @@ impl Planner {
         let project =
             state.volumes().of_namespace(&key.namespace).map(|volume| &volume.key).filter(|other| {
                 fails_over(state, key)
+                    && !is_changing(key)
                     && fails_over(state, other)
                     && node_of(other) == Some(node)
                     && !is_changing(other)
@@ -318,8 +322,8 @@ impl Planner {
         let volumes: Vec<_> = volumes.filter(|volume| node_of(&volume.key) == Some(node)).collect();
         let name = state.node_name(node);
         // The backup stays due, but users and deploys must not wait for a restore or a node that may never be ready.
-        let has_failed_restore =
-            volumes.iter().any(|it| restore(&it.key).is_some_and(|it| it.failure.is_some()));
+        let mut failures = volumes.iter().filter_map(|it| restore(&it.key)?.failure.as_ref());
+        let has_failed_restore = failures.any(|failure| failure.count >= AWAITED_ATTEMPTS);
         let node = match observed.node(node).filter(|_| observed.is_ready(node)) {
             _ if has_failed_restore && is_requested(key) => {
                 Err("its restore has not succeeded yet; `wharf backup status` shows why".to_owned())

@@ -29,7 +29,7 @@ fn a_move_or_an_adoption_deletes_what_the_overtaken_restore_has_fetched() {
 }
 
 #[test]
-fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed() {
+fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed_three_times() {
     let mut test = Test::new("");
     test.set_up_backups();
     let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
@@ -38,13 +38,15 @@ fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed() {
     let restores = recovery.restores(&test.view().state, RestoreCause::LostHost, None, &mut IdSource::new(1));
     test.change_backups(BackupChange::Restore { restores, lost: Some(NodeId(1)) });
     test.change_backups(BackupChange::Request { subjects: [subject].into() });
-    let [restore] = &test.tasks()[..] else { panic!("{:?}", test.tasks()) };
-    assert!(matches!(restore.work, Work::Restore(_)));
-    test.change_backups(restore.record(
-        restore.subjects.clone(),
-        Err("503".to_owned()),
-        test.script.cluster.now,
-    ));
+    for _ in 0..3 {
+        test.run("advance 60s");
+        let [restore] = &test.tasks()[..] else { panic!("{:?}", test.tasks()) };
+        assert!(matches!(restore.work, Work::Restore(_)));
+        let now = test.script.cluster.now;
+        test.change_backups(restore.record(restore.subjects.clone(), Err("503".to_owned()), now));
+        let count = test.view().state.backups().restores().next().unwrap().1.failure.as_ref().unwrap().count;
+        assert_eq!(test.tasks().is_empty(), count < 3);
+    }
     let [backup] = &test.tasks()[..] else { panic!("{:?}", test.tasks()) };
     assert_contains(backup.node.as_ref().unwrap_err(), "its restore has not succeeded yet");
     assert!(backup.is_wanted(&test.view().state));
