@@ -84,16 +84,10 @@ impl State {
             RunCause::Attached { .. } => None,
         };
         let is_known_to_have_started = run.attempt(replica.id).is_some_and(|one| one.started_at.is_some());
-        let may_be_restored = match run.halt {
-            Some(Halt::Restored) => true,
-            // A cancellation hides the other mark.
-            Some(Halt::Cancelled) => self.after_restore.generations.contains_key(&service.key),
-            None => false,
-        };
         Some(AttemptRules {
             timeout,
             is_attached: run.is_attached(),
-            may_have_started: is_known_to_have_started || may_be_restored,
+            may_have_started: is_known_to_have_started || run.halt == Some(Halt::Restored),
         })
     }
 }

@@ -52,7 +52,7 @@ pub fn single_member_snapshot<C: Codec>(
     let members = removed.into_iter().chain(advertised).map(|member| Command::PutMember { member });
     let halts = state.services().filter_map(|service| {
         let mut steps = store::steps_after_restore(&state, service, now);
-        let cancelled = service.runs.active().filter(|run| run.halt == Some(model::Halt::Cancelled));
+        let cancelled = service.runs.iter().filter(|run| run.halt == Some(model::Halt::Cancelled));
         steps.extend(
             cancelled
                 .flat_map(|run| crate::requests::runs::possible_starts(&state, run))

@@ -129,7 +129,8 @@ fn cancel(state: &State, service: &Service, number: Option<RunNumber>) -> Result
 /// Counts the placed attempts of a run as started. One that is both cancelled and restored keeps only the first mark, so
 /// nodes would report its attempts as stopped before their start, even if they have succeeded long ago.
 pub(crate) fn possible_starts<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = RunStep> + 'a {
-    let unconfirmed = run.attempts.iter().filter(|it| it.started_at.is_none() && it.end.is_none());
+    let undecided = run.attempts.iter().filter(|it| matches!(it.result(), None | Some(RunResult::Unknown)));
+    let unconfirmed = undecided.filter(|it| it.started_at.is_none());
     unconfirmed.filter_map(|attempt| {
         let at = state.replica(attempt.replica)?.placed_at?;
         Some(RunStep::Started { run: run.number, id: attempt.replica, at })

@@ -1,6 +1,7 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
 use data_planner::{Choice, Recovery, Work};
+use manager::{Request, RunRequest};
 use model::{BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
 use store::{BackupChange, ReportedCopies};
 
@@ -131,6 +132,23 @@ fn a_restored_state_stops_a_prepared_replica_whose_node_has_moved_on() {
     test.script.cluster.restore(backup);
     test.run("hello n1; hello n2; hello n3");
     assert_eq!(test.view().state.replica(prepared), None);
+}
+
+#[test]
+fn a_restored_state_does_not_rule_out_the_start_of_a_cancelled_attempt_on_a_lost_node() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # work job=request");
+    test.script.line("run #100 work", "run");
+    test.run("bye n1");
+    test.send(Request::Run { service: key("work"), request: RunRequest::Cancel { run: None } });
+    test.run("tick 160; advance 60s");
+    let may_have_started = |test: &Test| {
+        let state = &test.view().state;
+        state.attempt_rules(state.replicas().next().unwrap()).unwrap().may_have_started
+    };
+    assert!(!may_have_started(&test));
+    test.script.cluster.restore(test.backup());
+    assert!(may_have_started(&test));
 }
 
 /// Lets a node name its present replicas in its next hello.

@@ -170,27 +170,17 @@ fn a_restored_state_gives_an_active_run_no_further_attempt() {
 
 #[test]
 fn a_restored_state_does_not_rule_out_the_start_of_an_attempt_on_a_lost_node() {
-    for is_cancelled in [false, true] {
-        let mut work = on_request(JobSpec::default());
-        let id = work.attempts()[0];
-        work.lose_node_of(id);
-        assert_eq!(work.results(), ["unknown"]);
-        if is_cancelled {
-            work.commit(vec![store::Step::Run(RunStep::Halt { run: RunNumber(1), halt: Halt::Cancelled })]);
-        }
-        let may_have_started = |work: &Workload| {
-            work.cluster
-                .state
-                .attempt_rules(work.cluster.state.replica(id).unwrap())
-                .unwrap()
-                .may_have_started
-        };
-        assert!(!may_have_started(&work));
-        work.cluster.state.mark_restored();
-        let cluster = &work.cluster;
-        work.commit(store::steps_after_restore(&cluster.state, cluster.service(&work.key), cluster.now));
-        assert!(may_have_started(&work), "cancelled: {is_cancelled}");
-    }
+    let mut work = on_request(JobSpec::default());
+    let id = work.attempts()[0];
+    work.lose_node_of(id);
+    assert_eq!(work.results(), ["unknown"]);
+    let may_have_started = |work: &Workload| {
+        work.cluster.state.attempt_rules(work.cluster.state.replica(id).unwrap()).unwrap().may_have_started
+    };
+    assert!(!may_have_started(&work));
+    let cluster = &work.cluster;
+    work.commit(store::steps_after_restore(&cluster.state, cluster.service(&work.key), cluster.now));
+    assert!(may_have_started(&work));
 }
 
 #[test]
