@@ -36,8 +36,8 @@ pub(crate) struct Node {
     /// The number of actions after which the agent crashes.
     pub(crate) crash_after: Option<u32>,
     pub(crate) unreachable_until: Timestamp,
-    /// The last step of an agent that was shutting down.
-    pub(crate) closing_at: Timestamp,
+    /// The first and the last step of the latest shutdown of an agent.
+    pub(crate) closing: (Timestamp, Timestamp),
     pub(crate) without_agent_until: Timestamp,
     /// Set if the host is off for good: the time from which users ask to remove the node.
     pub(crate) removed_from: Option<Timestamp>,
@@ -110,7 +110,7 @@ impl Node {
             host,
             crash_after: None,
             unreachable_until: Timestamp(0),
-            closing_at: Timestamp(0),
+            closing: Default::default(),
             without_agent_until: Timestamp(0),
             removed_from: None,
             disk_failure: None,
@@ -226,15 +226,17 @@ impl World {
         let incarnation = self.nodes[node].incarnation;
         // An agent that has not adopted the existing containers yet cannot shut down gracefully.
         if let Some(agent) = self.nodes[node].agent.as_mut().filter(|agent| agent.has_adopted) {
-            agent.is_closing = true;
+            if !std::mem::replace(&mut agent.is_closing, true) {
+                self.nodes[node].closing.0 = self.cx.now;
+            }
             self.agent_receives(node, incarnation, Event::Shutdown(ShutdownReason::Agent));
         }
     }
 
     fn end_if_closed(&mut self, node: usize) {
-        let Node { agent, closing_at, .. } = &mut self.nodes[node];
+        let Node { agent, closing, .. } = &mut self.nodes[node];
         let Some(agent) = agent.as_mut().filter(|agent| agent.is_closing) else { return };
-        *closing_at = self.cx.now;
+        closing.1 = self.cx.now;
         if agent.core.is_closed() && agent.lists.is_empty() && agent.saving.is_none() {
             self.cx.log(format_args!("node {node}: agent has shut down"));
             let left = std::mem::take(&mut agent.deferred);

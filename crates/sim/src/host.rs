@@ -40,7 +40,7 @@ pub(crate) struct Host {
     ever_started: BTreeSet<ContainerId>,
     /// The replicas whose end the node has reported, which frees their resources.
     pub(crate) reported_ended: BTreeSet<ReplicaId>,
-    /// The slots in which such a replica has returned. Its successors take over the resources that it seems to have.
+    /// The slots in which such a replica has returned, until a successor fits. That takes over what it seems to have.
     pub(crate) revived: BTreeSet<(ServiceKey, Slot)>,
     /// The replicas that the clearing of a namespace has forgotten while the node was down.
     pub(crate) cleared: BTreeSet<ReplicaId>,

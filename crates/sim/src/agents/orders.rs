@@ -168,8 +168,12 @@ impl World {
         }
         let host = &self.nodes[node].host;
         let is_accounted = host.running().all(|(other, _)| !self.is_lost_in_restore(node, other.replica));
-        let has_returned = host.revived.contains(&(assignment.service.clone(), assignment.slot))
-            || host.running().any(|(_, other)| host.revived.contains(&other.slot));
+        let own_slot = (assignment.service.clone(), assignment.slot);
+        let has_returned = host.reported_ended.contains(&id.replica)
+            || host.revived.contains(&own_slot)
+            || host.running().any(|(other, process)| {
+                host.reported_ended.contains(&other.replica) || host.revived.contains(&process.slot)
+            });
         let has_cleared = host.running().any(|(other, _)| host.cleared.contains(&other.replica));
         let has_room = || match host.has_room(&id, &assignment.template) {
             Err(_) if !is_accounted || self.cx.exempts(Exemption::StartedInPlace, has_returned) => Ok(()),
@@ -178,6 +182,10 @@ impl World {
         };
         if let Err(detail) = host.may_start(&id).and_then(|()| has_room()) {
             self.cx.violate("containers start only once, alone and with enough resources", detail);
+        }
+        let host = &mut self.nodes[node].host;
+        if !host.reported_ended.contains(&id.replica) && host.has_room(&id, &assignment.template).is_ok() {
+            host.revived.remove(&own_slot);
         }
         let (now, calm) = (self.cx.now, self.cx.calm);
         if id.container.as_str() == "main" {

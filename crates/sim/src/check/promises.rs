@@ -245,8 +245,9 @@ impl World {
             entry.number > before.version().0
                 && entry.by_hand.as_ref().is_some_and(|it| it.starts_with("secret set"))
         });
+        let is_new = secret(after).is_some_and(|id| before.value_sets().content(id).is_none());
         let has_other_secret = secret(after) != secret(before) || has_lost_secret;
-        if has_other_secret && !was_set_meanwhile || was_scaled(old) && !was_scaled(new) {
+        if has_other_secret && !(was_set_meanwhile && is_new) || was_scaled(old) && !was_scaled(new) {
             let detail =
                 format!("{}: secret {:?}, {} replicas", new.key, used_secret(after, new), new.spec.replicas);
             self.cx.violate("the undo of a release changes only that release", detail);

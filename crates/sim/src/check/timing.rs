@@ -169,14 +169,19 @@ impl World {
             end + NOTICES_EXIT_WITHIN <= now && node.is_some_and(|node| reports(node) && is_connected(node))
         };
         // An agent with `--stop-on-exit` does not report the stops that its own end causes.
-        let closed_at = |node: usize| {
-            let crate::agents::Node { agent, closing_at, .. } = &self.nodes[node];
-            if agent.as_ref().is_some_and(|agent| agent.is_closing) { now } else { *closing_at }
+        let reportable_from = |end: Timestamp| {
+            let Some(node) = node.map(|node| &self.nodes[node]).filter(|node| node.closing.0 <= end) else {
+                return end;
+            };
+            if node.agent.as_ref().is_some_and(|agent| agent.is_closing) {
+                now
+            } else {
+                end.max(node.closing.1)
+            }
         };
-        let closed_at = node.map(closed_at).unwrap_or_default();
         let mut runs = self.timing.runs.get(&id).into_iter().flat_map(|runs| &runs.before);
         runs.any(|&(from, end)| {
-            now < end.max(closed_at) + MAX_REPORT_DELAY && from + min_ready <= now + SLACK && !was_told(end)
+            now < reportable_from(end) + MAX_REPORT_DELAY && from + min_ready <= now + SLACK && !was_told(end)
         })
     }
 
