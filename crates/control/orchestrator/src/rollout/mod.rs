@@ -80,7 +80,7 @@ fn stop_outdated(draft: &mut Draft<'_>) {
 }
 
 /// Stops the outdated replicas that are only prepared. Nothing else starts them, and they would keep their slots from
-/// being filled. An evicted one stays until its turn has come, and starts if its successor would take the same place.
+/// being filled. An evicted one of the target waits for its turn, and starts if its successor would take the same place.
 fn stop_never_started(draft: &mut Draft<'_>) {
     for old in all_outdated(draft).iter().filter(|old| old.desired == Desired::Prepared) {
         let is_its_turn = vacancy::is_vacated(draft, old.slot) && vacancy::may_run_in(draft, old.slot);
