@@ -91,7 +91,8 @@ impl World {
         // The source refuses a last pass beside a replica. A restored cluster does not know those that are still stopping,
         // and a node that was cut off still has the order of a transfer that has failed.
         let is_outdated = self.nodes[source.node].agent.as_ref().is_some_and(|agent| {
-            source.node != node && agent.volume_orders.outgoing.iter().all(|(id, _)| *id != order.from.id)
+            let own = (order.from.id, self.nodes[node].info.id);
+            source.node != node && !agent.volume_orders.outgoing.contains(&own)
         });
         let is_refused = order.is_final
             && (self.backups.was_restored() || is_outdated)
