@@ -3,7 +3,7 @@
 use data_planner::{Choice, Now, Planner, Recovery, Task, Work};
 use manager::Request;
 use model::{
-    BackupDestination, BackupStorage, BackupSubject, ClusterId, IdSource, RestoreCause, SecretText,
+    BackupDestination, BackupStorage, BackupSubject, ClusterId, IdSource, NodeId, RestoreCause, SecretText,
     StoredBackup, Timestamp, VolumeKey,
 };
 use store::{BackupChange, ReportedCopies};
@@ -67,6 +67,15 @@ impl Test {
         let restores =
             recovery.restores(state, RestoreCause::Request, None, &mut IdSource::new(self.requests));
         self.change_backups(BackupChange::Restore { restores, lost: None });
+    }
+
+    /// Returns the order of `wharf backup recover-host`, as it is planned now.
+    pub(super) fn host_recovery(&self, node: u64, all: &[StoredBackup]) -> BackupChange {
+        let recovery = Choice { all, id: "", not_after: None }.for_host(self.copies(), NodeId(node));
+        let ids = &mut IdSource::new(self.requests);
+        let restores = recovery.restores(&self.view().state, RestoreCause::LostHost, None, ids);
+        assert_eq!(restores.len(), 1);
+        BackupChange::Restore { restores, lost: Some(NodeId(node)) }
     }
 
     /// Lets a node fall silent until it counts as down, and for some more seconds.

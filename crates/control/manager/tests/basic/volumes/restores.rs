@@ -1,9 +1,11 @@
 //! Restores of volumes that have been ordered, and have not finished.
 
-use data_planner::{Choice, Recovery, Work};
+use data_planner::{Recovery, Work};
 use manager::{Request, RunRequest};
-use model::{BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica};
-use store::{BackupChange, ReportedCopies};
+use model::{
+    BackupSubject, Desired, FeatureLevel, IdSource, NodeId, RestoreCause, RunningReplica, StoredBackup,
+};
+use store::BackupChange;
 
 use super::{Test, assert_contains, data};
 use crate::spec::key;
@@ -35,9 +37,7 @@ fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed_three_times
     test.set_up_backups();
     let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
     test.lose(1, 0);
-    let recovery = Recovery([(subject.clone(), (subject.clone(), backups.first()))].into());
-    let restores = recovery.restores(&test.view().state, RestoreCause::LostHost, None, &mut IdSource::new(1));
-    test.change_backups(BackupChange::Restore { restores, lost: Some(NodeId(1)) });
+    test.change_backups(test.host_recovery(1, &backups));
     test.change_backups(BackupChange::Request { subjects: [subject].into() });
     for _ in 0..3 {
         test.run("advance 60s");
@@ -57,12 +57,9 @@ fn a_requested_backup_waits_for_a_restore_only_until_that_has_failed_three_times
 fn the_problem_of_a_volume_names_all_services_that_wait_for_it_after_the_loss_of_a_cluster() {
     let mut test = Test::new("");
     test.set_up_backups();
-    let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
+    let backups = test.complete_tasks();
     test.run("rm # n1 by force");
-    let recovery = Recovery([(subject.clone(), (subject, backups.first()))].into());
-    let restores =
-        recovery.restores(&test.view().state, RestoreCause::LostCluster, None, &mut IdSource::new(1));
-    test.change_backups(BackupChange::Restore { restores, lost: None });
+    recover_cluster(&mut test, &backups);
     test.run("apply # web; apply # other in=shop");
     assert_contains(&test.problems(), "`wharf backup status` shows the progress [db] [web]\n");
 }
@@ -72,12 +69,9 @@ fn a_volume_that_follows_another_service_is_restored_after_the_loss_of_a_cluster
     let mut test = Test::without_service();
     test.run("cordon # n2; cordon # n3; apply # cache + db volume=data with=cache; uncordon # n2");
     test.set_up_backups();
-    let (backups, subject) = (test.complete_tasks(), BackupSubject::Volume(data()));
+    let backups = test.complete_tasks();
     test.run("cordon # n2; rm # n1 by force");
-    let recovery = Recovery([(subject.clone(), (subject, backups.first()))].into());
-    let restores =
-        recovery.restores(&test.view().state, RestoreCause::LostCluster, None, &mut IdSource::new(1));
-    test.change_backups(BackupChange::Restore { restores, lost: None });
+    recover_cluster(&mut test, &backups);
     test.run("uncordon # n2; apply # web");
     assert_eq!(test.tasks()[0].node, Ok(NodeId(2)));
     assert!(test.view().state.replicas_of(&key("web")).all(|replica| replica.node.is_none()));
@@ -93,11 +87,7 @@ fn a_node_keeps_its_slot_of_a_global_service_when_it_gets_the_restored_volume_of
         let others = |test: &Test| Vec::from_iter(test.writers().into_iter().filter(|it| it.node.0 != lost));
         let before = others(&test);
         test.lose(lost, 1);
-        let copies = ReportedCopies { state: &test.view().state, observed: &test.view().observed };
-        let recovery = Choice { all: &all, id: "", not_after: None }.for_host(copies, NodeId(lost));
-        let restores = recovery.restores(copies.state, RestoreCause::LostHost, None, &mut IdSource::new(1));
-        assert_eq!(restores.len(), 1);
-        test.change_backups(BackupChange::Restore { restores, lost: Some(NodeId(lost)) });
+        test.change_backups(test.host_recovery(lost, &all));
         test.complete_tasks();
         test.run("tick 10; obey; tick 10");
         assert!(test.view().state.volumes().iter().all(|it| it.current.node.0 != lost));
@@ -149,6 +139,15 @@ fn a_restored_state_does_not_rule_out_the_start_of_a_cancelled_attempt_on_a_lost
     assert!(!may_have_started(&test));
     test.script.cluster.restore(test.backup());
     assert!(may_have_started(&test));
+}
+
+/// Orders the restore with which a new cluster continues a lost one.
+fn recover_cluster(test: &mut Test, all: &[StoredBackup]) {
+    let subject = BackupSubject::Volume(data());
+    let recovery = Recovery([(subject.clone(), (subject, all.first()))].into());
+    let restores =
+        recovery.restores(&test.view().state, RestoreCause::LostCluster, None, &mut IdSource::new(1));
+    test.change_backups(BackupChange::Restore { restores, lost: None });
 }
 
 /// Lets a node name its present replicas in its next hello.
