@@ -193,7 +193,9 @@ pub enum DataError {
     DrillKeepsDestination,
     #[error("{0} is being restored; wait, or run `wharf backup cancel {0}`")]
     RestoreInProgress(VolumeKey),
-    #[error("the same restore of {0} has just ended; see `wharf backup status`")]
+    #[error(
+        "another restore of {0} has just ended; see `wharf backup status`, and repeat the command if you still need it"
+    )]
     RestoreEnded(VolumeKey),
     #[error("{volume} cannot be restored in place: {reason}")]
     NotRestorableInPlace { volume: VolumeKey, reason: String },

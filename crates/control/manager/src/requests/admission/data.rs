@@ -39,11 +39,11 @@ pub(super) fn check_backup_change(
 ) -> Result<(), RequestError> {
     let state = copies.state;
     match change {
-        BackupChange::Restore { lost: Some(node), .. } => check_lost(copies, *node),
-        BackupChange::Restore { restores, lost: None } => {
+        BackupChange::Restore { restores, lost } => {
+            lost.map_or(Ok(()), |node| check_lost(copies, node))?;
             let mut volumes =
                 restores.iter().filter_map(|(subject, restore)| Some((subject.volume()?, restore)));
-            volumes.try_for_each(|(key, restore)| check_order(copies, key, restore))
+            volumes.try_for_each(|(key, restore)| check_order(copies, key, restore, *lost))
         }
         BackupChange::CancelRestores { subjects } => {
             match subjects.iter().filter_map(BackupSubject::volume).find(|key| copies.is_given_up(key)) {
@@ -82,25 +82,30 @@ pub fn check_lost(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), Reques
     )))
 }
 
-/// Refuses to continue a restore that has ended since it was planned, because its copy has another role by now.
+/// Refuses a restore that another one has overtaken since it was planned, or whose place is in use.
 fn check_order(
     copies: ReportedCopies<'_>,
     key: &VolumeKey,
     restore: &PendingRestore,
+    lost: Option<NodeId>,
 ) -> Result<(), RequestError> {
-    for node in copies.state.nodes().map(|node| node.info.id) {
-        match copies.state.role_of(key, VolumeCopy { id: restore.copy_on(node), node }) {
-            CopyRole::Unknown | CopyRole::Restoring | CopyRole::Abandoned => {}
-            CopyRole::Incoming
-            | CopyRole::Current
-            | CopyRole::Kept
-            | CopyRole::Deleted
-            | CopyRole::Unwanted => {
-                return Err(DataError::RestoreEnded(key.clone()).into());
-            }
+    let state = copies.state;
+    let has_other_role = |node| match state.role_of(key, VolumeCopy { id: restore.copy_on(node), node }) {
+        CopyRole::Unknown | CopyRole::Restoring | CopyRole::Abandoned => false,
+        CopyRole::Incoming | CopyRole::Current | CopyRole::Kept | CopyRole::Deleted | CopyRole::Unwanted => {
+            true
         }
+    };
+    // The recovery of a host includes the empty members on other nodes.
+    let has_left = |lost| {
+        state.membership(key).is_none() && state.volumes().get(key).is_some_and(|it| it.current.node != lost)
+    };
+    if state.nodes().any(|node| has_other_role(node.info.id)) || lost.is_some_and(has_left) {
+        return Err(DataError::RestoreEnded(key.clone()).into());
     }
-    crate::volumes::check_filling(copies.state, key)?;
+    if lost.is_none() {
+        crate::volumes::check_filling(state, key)?;
+    }
     if restore.cause == RestoreCause::InPlace { check_in_place(copies, key) } else { Ok(()) }
 }
 

@@ -117,3 +117,22 @@ fn a_returning_node_or_a_user_ends_the_recovery() {
         assert!(!is_ordered(&test) && test.volume().current == own);
     }
 }
+
+#[test]
+fn a_recovery_by_hand_that_the_automatic_one_has_overtaken_does_not_replace_the_data_again() {
+    for (seconds, continues_the_restore) in [(0, false), (60, true)] {
+        let mut test = Test::new("partition=stop recover=30s");
+        test.set_up_backups();
+        let backups = test.complete_tasks();
+        test.lose(1, seconds);
+        assert_eq!(is_ordered(&test), continues_the_restore);
+        let planned = test.host_recovery(1, &backups);
+        test.run("advance 60s");
+        test.complete_tasks();
+        let restored = test.volume().current;
+        assert_ne!(restored.node, NodeId(1));
+
+        assert_contains(&test.change_backups(planned), "another restore of data.1 has just ended");
+        assert!(!is_ordered(&test) && test.writers().contains(&restored));
+    }
+}
