@@ -176,8 +176,7 @@ pub fn one_per<'a>(state: &State, service: &'a Service) -> Option<&'a String> {
     let label = spec.placement.one_per.as_ref().filter(|_| spec.mode != Mode::Global)?;
     // A rollback keeps the spec, but can return to a revision whose replicas all need the node of a volume.
     let earlier = state.target_template(service).filter(|template| **template != *spec.template);
-    let shares_node = earlier.is_some_and(|template| template.shared_volumes().next().is_some());
-    (spec.replicas <= 1 || !shares_node).then_some(label)
+    earlier.is_none_or(|template| !spec.needs_one_node(template)).then_some(label)
 }
 
 /// Returns the replicas of a replicated service that have to move, because their node violates its rules.

@@ -124,6 +124,11 @@ impl ServiceSpec {
         spec
     }
 
+    /// Whether several replicas with this template need one node for a shared volume, which rules out `one_per`.
+    pub fn needs_one_node(&self, template: &ReplicaTemplate) -> bool {
+        self.replicas > 1 && template.shared_volumes().next().is_some()
+    }
+
     /// Iterates over the names of the settings that differ in `new`, apart from the number of replicas and the template.
     /// Events store these names, so all versions of wharf must return the same ones in the same order.
     pub fn changed_settings(&self, new: &ServiceSpec) -> impl Iterator<Item = &'static str> + use<> {

@@ -399,7 +399,7 @@ impl<C: Codec> Manager<C> {
         let hash = self.hash(&template);
         let mut spec = service.spec.with_template(template);
         // A failed deploy may have added the rule, which would keep these replicas from their volume.
-        if spec.replicas > 1 && spec.template.shared_volumes().next().is_some() {
+        if spec.needs_one_node(&spec.template) {
             spec.placement.one_per = None;
         }
         Apply {
