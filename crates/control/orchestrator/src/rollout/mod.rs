@@ -29,7 +29,7 @@ use crate::{
 pub(crate) fn replace(draft: &mut Draft<'_>, ids: &mut IdSource) {
     let awaits_decision = draft.awaits_decision();
     if awaits_decision {
-        stop_never_started(draft);
+        settle_prepared(draft);
     } else {
         stop_outdated(draft);
     }
@@ -79,9 +79,9 @@ fn stop_outdated(draft: &mut Draft<'_>) {
     stop_silent(draft, available);
 }
 
-/// Stops the outdated replicas that are only prepared. Nothing else starts them, and they would keep their slots from
-/// being filled. An evicted one of the target waits for its turn, and starts if its successor would take the same place.
-fn stop_never_started(draft: &mut Draft<'_>) {
+/// Stops or starts the outdated replicas that are only prepared, which would keep their slots from being filled. An
+/// evicted one of the target waits for its turn, and starts if its successor would take the same place.
+fn settle_prepared(draft: &mut Draft<'_>) {
     for old in all_outdated(draft).iter().filter(|old| old.desired == Desired::Prepared) {
         let is_its_turn = vacancy::is_vacated(draft, old.slot) && vacancy::may_run_in(draft, old.slot);
         if is_its_turn && has_returned(draft, old) {
