@@ -69,6 +69,10 @@ pub enum Exemption {
     MissedGlobalRollout,
     /// A namespace was deleted while a node was down. Its replicas there reserve nothing during their grace period.
     ClearedOnLostNode,
+    /// A restored cluster cannot know of the scheduled times that the lost one ran while its clock was ahead.
+    ScheduleAheadOfRestore,
+    /// An agent with `--stop-on-exit` does not report the stops that its own end causes.
+    UnreportedStop,
 }
 
 impl Exemption {
@@ -102,6 +106,8 @@ impl Exemption {
             | Exemption::RemnantOfVolume
             | Exemption::HalfOfUndo
             | Exemption::ClearedOnLostNode
+            | Exemption::ScheduleAheadOfRestore
+            | Exemption::UnreportedStop
             | Exemption::MissingDependency
             | Exemption::MissedGlobalRollout
             | Exemption::StartedInPlace

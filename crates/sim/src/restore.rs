@@ -136,10 +136,7 @@ impl World {
     /// Whether a restored cluster may have told a replica of its backup to run before it learned of another one.
     pub(crate) fn precedes_adoption(&self, starting: ReplicaId, other: ReplicaId) -> bool {
         let is_stored = self.backups.known.contains(&starting);
-        self.cx.exempts(
-            Exemption::ReplicaUnknownAfterRestore,
-            is_stored && self.backups.unknown.contains(&other),
-        )
+        self.cx.exempts(Exemption::ReplicaUnknownAfterRestore, is_stored && self.is_adopted(other))
     }
 
     pub(crate) fn is_adopted(&self, replica: ReplicaId) -> bool {

@@ -12,7 +12,7 @@ use model::{
 use store::State;
 
 use super::runs::{KnownAttempt, RunId};
-use crate::{clocks::HOUR_MS, world::World};
+use crate::{Exemption, clocks::HOUR_MS, world::World};
 
 pub(super) const SCHEDULED_TIME: &str = "WHARF_SCHEDULED_TIME";
 
@@ -32,6 +32,8 @@ pub(crate) struct Schedules {
     accounted: BTreeMap<ServiceKey, Timestamp>,
     /// The time of day at the restore of the cluster.
     restored_at: Timestamp,
+    /// The later times that the lost cluster had already run.
+    ran_ahead: BTreeMap<(ServiceKey, Timestamp), RunId>,
 }
 
 impl Schedules {
@@ -46,7 +48,8 @@ impl Schedules {
 
     /// Continues after a restore on a host whose clock shows `wall`. That host cannot know that later times have run.
     pub(crate) fn note_restore(&mut self, wall: Timestamp) {
-        self.ran.retain(|(_, at), _| *at <= wall);
+        (self.ran, self.ran_ahead) =
+            std::mem::take(&mut self.ran).into_iter().partition(|((_, at), _)| *at <= wall);
         self.accounted.clear();
         self.restored_at = wall;
     }
@@ -56,10 +59,17 @@ impl World {
     /// Records that a program has started with a scheduled time in its variable.
     pub(super) fn scheduled_time_runs(&mut self, attempt: &KnownAttempt, time: &str) {
         let RunId { service, number, .. } = &attempt.run;
-        // As in `note_restore`, for an attempt that its node starts only now.
-        let is_later = matches!(attempt.cause, RunCause::Schedule { at } if at > self.schedules.restored_at);
-        if attempt.precedes_restore && is_later {
-            return;
+        if let RunCause::Schedule { at } = attempt.cause {
+            let (Schedules { ran, ran_ahead, restored_at, .. }, key) =
+                (&mut self.schedules, (service.clone(), at));
+            // As in `note_restore`, for an attempt that its node starts only now.
+            let is_ahead = attempt.precedes_restore && at > *restored_at;
+            let first = if is_ahead { ran.get(&key) } else { ran_ahead.get(&key) };
+            self.cx.exempts(Exemption::ScheduleAheadOfRestore, first.is_some_and(|run| *run != attempt.run));
+            if is_ahead {
+                ran_ahead.insert(key, attempt.run.clone());
+                return;
+            }
         }
         let mut others =
             self.schedules.ran.iter().filter(|((of, _), run)| of == service && **run != attempt.run);

@@ -168,20 +168,15 @@ impl World {
             let is_connected = |node| self.connected_server(node, now.since(end)).is_some();
             end + NOTICES_EXIT_WITHIN <= now && node.is_some_and(|node| reports(node) && is_connected(node))
         };
-        // An agent with `--stop-on-exit` does not report the stops that its own end causes.
-        let reportable_from = |end: Timestamp| {
-            let Some(node) = node.map(|node| &self.nodes[node]).filter(|node| node.closing.0 <= end) else {
-                return end;
-            };
-            if node.agent.as_ref().is_some_and(|agent| agent.is_closing) {
-                now
-            } else {
-                end.max(node.closing.1)
-            }
+        let is_held_back = |end: Timestamp| {
+            node.map(|node| &self.nodes[node]).is_some_and(|node| {
+                let is_closing = node.agent.as_ref().is_some_and(|agent| agent.is_closing);
+                node.closing.0 <= end && (is_closing || now < node.closing.1 + MAX_REPORT_DELAY)
+            })
         };
-        let mut runs = self.timing.runs.get(&id).into_iter().flat_map(|runs| &runs.before);
-        runs.any(|&(from, end)| {
-            now < reportable_from(end) + MAX_REPORT_DELAY && from + min_ready <= now + SLACK && !was_told(end)
+        let runs = self.timing.runs.get(&id).into_iter().flat_map(|runs| &runs.before);
+        runs.filter(|&&(from, end)| from + min_ready <= now + SLACK && !was_told(end)).any(|&(_, end)| {
+            now < end + MAX_REPORT_DELAY || self.cx.exempts(Exemption::UnreportedStop, is_held_back(end))
         })
     }
 

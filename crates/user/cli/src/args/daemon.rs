@@ -133,7 +133,8 @@ pub struct Agent {
     /// replicas
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub open_firewalls: bool,
-    /// Stop all containers when the agent stops. By default they continue to run, and the next agent adopts them
+    /// Stop all containers when the agent stops, for local trials: the cluster counts them as running until the agent
+    /// has ended. By default they continue to run, and the next agent adopts them
     #[arg(long)]
     pub stop_on_exit: bool,
     /// Adopt running containers only to stop them, then exit. With --stop-on-exit, remove the volumes of images too
