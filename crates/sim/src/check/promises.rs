@@ -31,8 +31,8 @@ pub(crate) struct Promises {
     has_succeeded: bool,
     /// The paths that have worked, with the node of the client.
     working: BTreeSet<(usize, &'static str)>,
-    /// The commits whose latest release has a failed rollout, with its number and the time of the first failure.
-    failed: BTreeMap<String, (u64, Timestamp)>,
+    /// The releases with a failed rollout, by their numbers, with the time of the first failure.
+    failed: BTreeMap<u64, Timestamp>,
     /// The commits whose latest release was taken back.
     taken_back: BTreeSet<String>,
     /// The services that `rollout undo` of the service itself has returned to an earlier secret.
@@ -161,13 +161,8 @@ impl World {
             let Some(commit) = stated_commit(release) else { continue };
             self.promises.has_succeeded |= release.state == ReleaseState::Succeeded;
             let mut own = state.services().filter(|it| commit_of(state, &it.key, it.rollout.to) == commit);
-            self.promises.failed.retain(|failed, (number, _)| *failed != commit || *number >= release.number);
             if release.state == ReleaseState::Running && own.any(|service| has_failed(service)) {
-                self.promises.failed.entry(commit.clone()).or_insert((release.number, self.cx.now));
-            }
-            // Its revisions may still serve, so the way back from a later release can lead to them.
-            if release.state == ReleaseState::Stuck {
-                self.promises.failed.retain(|_, (number, _)| *number != release.number);
+                self.promises.failed.entry(release.number).or_insert(self.cx.now);
             }
             match release.state {
                 ReleaseState::TakenBack | ReleaseState::Undone => self.promises.taken_back.insert(commit),
@@ -181,8 +176,12 @@ impl World {
         let Command::Progress { service: key, steps, .. } = command else { return };
         let Some(service) = before.service(key) else { return };
         let commit = commit_of(before, key, service.revision);
-        let is_decided =
-            self.promises.failed.get(commit).is_some_and(|(_, at)| *at + IN_FLIGHT < self.cx.now);
+        // A later release may lead to the same commit, also on its way back.
+        let latest = before.releases().filter(|it| stated_commit(it).is_some()).max_by_key(|it| it.number);
+        let failed_at = latest
+            .filter(|it| stated_commit(it).is_some_and(|it| it == commit) && it.state != ReleaseState::Stuck)
+            .and_then(|it| self.promises.failed.get(&it.number));
+        let is_decided = failed_at.is_some_and(|at| *at + IN_FLIGHT < self.cx.now);
         if !is_decided || steps.iter().any(|step| matches!(step, Step::RollBack { .. })) {
             return;
         }
