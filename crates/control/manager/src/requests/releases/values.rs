@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    LastRelease, ObjectKey, Release, ReplicaTemplate, Revision, RevisionStatus, Service, Timestamp, ValueRef,
-    ValueSet, ValueSetKey, ValueSetKind,
+    LastRelease, ObjectKey, Release, ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, Service,
+    Timestamp, ValueRef, ValueSet, ValueSetKey, ValueSetKind,
 };
 use store::{Command, PutValueSet, State};
 
@@ -33,9 +33,13 @@ impl Return<'_> {
             let mut listed = self.entries.iter().flat_map(|entry| &entry.value_sets);
             self.entries.is_empty() || listed.any(|values| values.set == set.key)
         };
-        let own = self
-            .changed_sets()
-            .filter(|(_, set)| self.is_newer(set) && is_listed(set) && self.was_released(set));
+        // The undo of a later change may have passed over this one. A user's new config would have blocked the way.
+        let is_from_undo = |set: &ValueSet| {
+            let current = self.service.revision;
+            set.key.kind == ValueSetKind::Config && current < self.record.to && self.uses(current, set)
+        };
+        let is_own = |set: &ValueSet| self.was_released(set) || is_from_undo(set);
+        let own = self.changed_sets().filter(|(_, set)| self.is_newer(set) && is_listed(set) && is_own(set));
         let changes = own.filter_map(|(old, set)| {
             let ValueSet { key, labels, annotations, .. } = set.clone();
             let put = PutValueSet {
@@ -87,8 +91,12 @@ impl Return<'_> {
     }
 
     fn was_released(&self, set: &ValueSet) -> bool {
-        self.released()
-            .is_some_and(|it| it.template.value_refs().any(|used| used.content == Some(set.content)))
+        self.uses(self.record.to, set)
+    }
+
+    fn uses(&self, number: RevisionNumber, set: &ValueSet) -> bool {
+        let revision = self.state.revision(&self.service.key, number);
+        revision.is_some_and(|it| it.template.value_refs().any(|used| used.content == Some(set.content)))
     }
 
     fn released(&self) -> Option<&Revision> {
