@@ -157,6 +157,13 @@ impl World {
             | RolloutPhase::RolledBack { .. }
             | RolloutPhase::Paused { .. } => true,
         };
+        let undo = state.history().last().filter(|entry| entry.by_hand.as_deref() == Some("undo"));
+        for part in undo.iter().filter(|_| is_of_team(self.plan.seed)).flat_map(|entry| &entry.services) {
+            let undone = state.service(&part.key).filter(|it| it.revision == part.revision);
+            if undone.is_some_and(|service| used_secret(state, service) != secret(state)) {
+                self.promises.with_earlier_secret.insert(part.key.clone());
+            }
+        }
         for release in state.releases().filter(|_| is_of_team(self.plan.seed)) {
             let Some(commit) = stated_commit(release) else { continue };
             self.promises.has_succeeded |= release.state == ReleaseState::Succeeded;
@@ -224,8 +231,6 @@ impl World {
             }
             if matches!(request, UserRequest::UndoRelease(_)) {
                 self.check_only_release_is_undone((before, old), (after, new));
-            } else if used_secret(after, new) != secret(after) {
-                self.promises.with_earlier_secret.insert(new.key.clone());
             }
         }
     }
