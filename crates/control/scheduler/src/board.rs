@@ -46,8 +46,9 @@ impl Board {
     /// Places replicas. The decisions are in the order of `pending`.
     ///
     /// Services that avoid each other take turns, so that none of them occupies all nodes first. Replicas that follow
-    /// another service are last, and are tried again as long as others of them find nodes. The users of new shared volumes
-    /// are first, because all of them need room on one node.
+    /// another service are last, and are tried again as long as others of them find nodes. Replicas whose volumes have a
+    /// node are first, because no other one can take them. The users of new shared volumes are next: all of them need room
+    /// on one node.
     pub(crate) fn place_all(&mut self, pending: &[Pending]) -> Vec<Decision> {
         let follows = |index: usize| {
             let one = &pending[index];
@@ -57,7 +58,7 @@ impl Board {
         open.sort_by_key(|&index| {
             let one = &pending[index];
             let turn = (!one.related.apart.is_empty()).then_some((one.target.is_some(), one.slot));
-            (follows(index), one.new_group.is_none(), turn)
+            (follows(index), one.volumes.is_empty(), one.new_group.is_none(), turn)
         });
         let mut decisions: Vec<Option<Decision>> = vec![None; pending.len()];
         loop {

@@ -1,7 +1,8 @@
 //! The scheduler: assigns replicas to nodes by filters and scores, and explains why a replica cannot be placed.
 //!
 //! [`place`] is pure and deterministic. The order of the nodes does not matter. Pending replicas are placed in their
-//! order unless rules relate their services, and each placement counts for the following ones.
+//! order unless they have volumes or rules relate their services, and each placement counts for the following
+//! ones.
 //!
 //! Invariants (checked by `tests/basic/placing.rs`):
 //! - The requested resources of the replicas placed on a node never exceed its free resources.

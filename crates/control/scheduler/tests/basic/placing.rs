@@ -229,3 +229,33 @@ proptest! {
         prop_assert!(most - least <= 1, "{:?}", of);
     }
 }
+
+#[test]
+fn an_older_replica_does_not_take_the_room_on_the_node_of_a_volume() {
+    let node = |id, memory| NodeView {
+        id: NodeId(id),
+        ready: true,
+        open: true,
+        disk: model::DiskRoom::Ample,
+        level: FeatureLevel::FIRST,
+        labels: BTreeMap::new(),
+        capacity: amount(0, memory),
+        allocated: Amount::NOTHING,
+        replicas_of: BTreeMap::new(),
+        replicas: 0,
+        claims: BTreeMap::new(),
+        addresses: 509,
+        host_ports: Vec::new(),
+    };
+    let pending = |id, name, memory| Pending {
+        wants: amount(0, memory),
+        ..Pending::new(ReplicaId(id), key(name), RevisionNumber(1), Slot::FIRST)
+    };
+    let volume = model::BoundVolume { volume: "data.1".to_owned(), node: "n1".to_owned() };
+    let database = Pending { volumes: vec![(NodeId(1), volume)], ..pending(2, "db", 250) };
+    let placed = |replica, node| Decision::Placed { replica: ReplicaId(replica), node: NodeId(node) };
+    let (web, nodes) = (pending(1, "web", 100), [node(1, 300), node(2, 100)]);
+
+    assert_eq!(place(std::slice::from_ref(&web), &nodes), [placed(1, 1)]);
+    assert_eq!(place(&[web, database], &nodes), [placed(1, 2), placed(2, 1)]);
+}
