@@ -33,6 +33,8 @@ pub(super) struct RunId {
     pub(super) service: ServiceKey,
     pub(super) number: RunNumber,
     created_at: Timestamp,
+    /// A restored cluster continues at the time of its backup, so the times of two runs can be equal too.
+    cause: RunCause,
 }
 
 #[derive(Clone, Debug)]
@@ -85,7 +87,12 @@ pub(super) enum Progress {
 
 impl RunId {
     fn of(service: &Service, run: &Run) -> RunId {
-        RunId { service: service.key.clone(), number: run.number, created_at: run.created_at }
+        RunId {
+            service: service.key.clone(),
+            number: run.number,
+            created_at: run.created_at,
+            cause: run.cause,
+        }
     }
 }
 
