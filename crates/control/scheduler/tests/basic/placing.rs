@@ -16,6 +16,24 @@ fn amount(cpu: u64, memory: u64) -> Amount {
     Amount { cpu: MilliCpu(cpu), memory: Bytes(memory) }
 }
 
+fn empty_node(id: u64, capacity: Amount) -> NodeView {
+    NodeView {
+        id: NodeId(id),
+        ready: true,
+        open: true,
+        disk: model::DiskRoom::Ample,
+        level: FeatureLevel::FIRST,
+        labels: BTreeMap::new(),
+        capacity,
+        allocated: Amount::NOTHING,
+        replicas_of: BTreeMap::new(),
+        replicas: 0,
+        claims: BTreeMap::new(),
+        addresses: 509,
+        host_ports: Vec::new(),
+    }
+}
+
 fn any_node(id: u64) -> impl Strategy<Value = NodeView> {
     let capacity = (0..4_000u64, 0..4_000u64);
     // A host may return with less capacity than is allocated on it.
@@ -130,23 +148,7 @@ proptest! {
         nodes in 1..12u64,
         services in prop::collection::vec((1..30usize, 0..1_000u64), 1..4),
     ) {
-        let nodes: Vec<NodeView> = (0..nodes)
-            .map(|id| NodeView {
-                id: NodeId(id),
-                ready: true,
-                open: true,
-                disk: model::DiskRoom::Ample,
-                level: FeatureLevel::FIRST,
-                labels: BTreeMap::new(),
-                capacity: amount(1_000_000, 1_000_000),
-                allocated: Amount::NOTHING,
-                replicas_of: BTreeMap::new(),
-                replicas: 0,
-                claims: BTreeMap::new(),
-                addresses: 509,
-                host_ports: Vec::new(),
-            })
-            .collect();
+        let nodes = Vec::from_iter((0..nodes).map(|id| empty_node(id, amount(1_000_000, 1_000_000))));
         let mut pending = Vec::new();
         for (nth, (replicas, cpu)) in services.iter().enumerate() {
             pending.extend((0..*replicas).map(|i| Pending {
@@ -232,21 +234,6 @@ proptest! {
 
 #[test]
 fn an_older_replica_does_not_take_the_room_on_the_node_of_a_volume() {
-    let node = |id, memory| NodeView {
-        id: NodeId(id),
-        ready: true,
-        open: true,
-        disk: model::DiskRoom::Ample,
-        level: FeatureLevel::FIRST,
-        labels: BTreeMap::new(),
-        capacity: amount(0, memory),
-        allocated: Amount::NOTHING,
-        replicas_of: BTreeMap::new(),
-        replicas: 0,
-        claims: BTreeMap::new(),
-        addresses: 509,
-        host_ports: Vec::new(),
-    };
     let pending = |id, name, memory| Pending {
         wants: amount(0, memory),
         ..Pending::new(ReplicaId(id), key(name), RevisionNumber(1), Slot::FIRST)
@@ -254,7 +241,8 @@ fn an_older_replica_does_not_take_the_room_on_the_node_of_a_volume() {
     let volume = model::BoundVolume { volume: "data.1".to_owned(), node: "n1".to_owned() };
     let database = Pending { volumes: vec![(NodeId(1), volume)], ..pending(2, "db", 250) };
     let placed = |replica, node| Decision::Placed { replica: ReplicaId(replica), node: NodeId(node) };
-    let (web, nodes) = (pending(1, "web", 100), [node(1, 300), node(2, 100)]);
+    let (web, nodes) =
+        (pending(1, "web", 100), [empty_node(1, amount(0, 300)), empty_node(2, amount(0, 100))]);
 
     assert_eq!(place(std::slice::from_ref(&web), &nodes), [placed(1, 1)]);
     assert_eq!(place(&[web, database], &nodes), [placed(1, 2), placed(2, 1)]);
