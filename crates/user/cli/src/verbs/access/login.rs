@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub async fn run(global: &Global, args: Login) -> Result<Code, Failure> {
-    if args.cluster.is_none() && global.context.is_none() && Global::has_locator() {
+    if args.cluster.is_none() && Global::has_locator() {
         let (token, _) = login::log_in(&Global::locator()?, global.chosen_namespace()).await?;
         print(&format!("{}\n", *token.reveal()))?;
         return Ok(Code::Done);
