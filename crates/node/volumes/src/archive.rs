@@ -1,19 +1,21 @@
 //! Writes backups of volumes and restores them, in the format of the crate `volume_archive`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{Read, Write};
 use std::path::Path;
 
 use tarball::{Members, Rules};
 use volume_archive::entry::{Attributes, Entry, Kind, Time, Version};
 use volume_archive::read::{ArchiveError, Member, decompress, next_member};
-use volume_archive::{Compression, Holes, WriteError, blocks};
+use volume_archive::{Archive, Compression, Holes, blocks};
 
 use crate::checks::{check_entry, check_path};
 use crate::error::Error;
 use crate::local::LocalVolume;
 use crate::source::{Source, Writers};
 use crate::target::Target;
+
+const HEADER_BYTES: u64 = 512;
 
 /// Writes a directory as an archive.
 ///
@@ -25,19 +27,59 @@ pub fn write_archive(
     compression: Compression,
     output: impl Write,
 ) -> Result<(), Error> {
-    let tree = directory.tree();
-    // Clients unpack parts with a reader that does not know this format of holes.
-    let holes = if directory.is_part() { Holes::AsZeros } else { Holes::Kept };
-    volume_archive::write(&tree.shown(b""), holes, compression, output, |archive| {
-        let mut add = |entry: &Entry| {
-            let file = if entry.kind == Kind::File { directory.file(&entry.path)? } else { None };
-            match archive.add(entry, file) {
-                Err(WriteError::Changed { .. }) if writers == Writers::Running => Ok(()),
-                added => Ok(added?),
-            }
+    write_with(directory, compression, output, |archive| {
+        let mut add = |entry: &Entry| match add(archive, directory, entry) {
+            Err(Error::StillChanging { .. }) if writers == Writers::Running => Ok(()),
+            added => added,
         };
         directory.list(writers, &mut |batch| batch.iter().try_for_each(&mut add))
     })
+}
+
+/// Writes the archive of a directory whose writers run, and returns whether it has the files of one moment. Otherwise
+/// the output is useless. A directory with more than `max_bytes` is not tried.
+///
+/// An entry that was settled, and has kept its version until all were read, has not changed (see `copying`).
+pub fn write_archive_if_quiet(
+    directory: &LocalVolume,
+    max_bytes: u64,
+    output: impl Write,
+) -> Result<bool, Error> {
+    let versions = |listing: &[Entry]| {
+        HashMap::<_, _>::from_iter(listing.iter().map(|it| (it.path.clone(), it.version)))
+    };
+    let mut listing = Vec::new();
+    directory.relist(&mut listing, Writers::Running, || ())?;
+    let bytes: u64 = listing.iter().map(|entry| entry.allocated_bytes + HEADER_BYTES).sum();
+    if bytes > max_bytes || !listing.iter().all(|entry| entry.is_settled) {
+        return Ok(false);
+    }
+    // Each directory comes directly before its content.
+    listing.sort_unstable_by(|one, other| names(&one.path).cmp(names(&other.path)));
+    let before = versions(&listing);
+    let add_all =
+        |archive: &mut Archive<'_>| listing.iter().try_for_each(|entry| add(archive, directory, entry));
+    let written = write_with(directory, Compression::Zstd, output, add_all);
+    match written.and_then(|()| directory.relist(&mut listing, Writers::Stopped, || ())) {
+        Err(Error::StillChanging { .. }) => Ok(false),
+        listed => listed.map(|()| versions(&listing) == before),
+    }
+}
+
+fn write_with(
+    directory: &LocalVolume,
+    compression: Compression,
+    output: impl Write,
+    fill: impl FnOnce(&mut Archive<'_>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    // Clients unpack parts with a reader that does not know this format of holes.
+    let holes = if directory.is_part() { Holes::AsZeros } else { Holes::Kept };
+    volume_archive::write(&directory.tree().shown(b""), holes, compression, output, fill)
+}
+
+fn add(archive: &mut Archive<'_>, directory: &LocalVolume, entry: &Entry) -> Result<(), Error> {
+    let file = if entry.kind == Kind::File { directory.file(&entry.path)? } else { None };
+    Ok(archive.add(entry, file)?)
 }
 
 /// Restores a tar archive, which can be compressed with gzip or zstd, into an empty directory. The result is durable.
@@ -130,6 +172,9 @@ fn make_parents(target: &Target, path: &[u8]) -> Result<(), Error> {
 
 /// Removes what has no meaning in a path, such as the beginning of `./a` and `/a`. `..` stays, and is refused.
 fn clean(path: &[u8]) -> Vec<u8> {
-    let names = path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
-    names.collect::<Vec<_>>().join(&b'/')
+    names(path).collect::<Vec<_>>().join(&b'/')
+}
+
+fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."))
 }

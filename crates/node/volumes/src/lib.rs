@@ -33,7 +33,7 @@ mod space;
 mod target;
 mod tree;
 
-pub use archive::{restore_archive, write_archive};
+pub use archive::{restore_archive, write_archive, write_archive_if_quiet};
 pub use capture::{Destination, MAX_FREEZE, Passes, capture};
 pub use copying::{Copying, PassReport, Progress, THREADS, in_parallel};
 pub use error::Error;

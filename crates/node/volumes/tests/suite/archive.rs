@@ -7,7 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::fs::XattrFlags;
-use volumes::{Compression, Error, LocalVolume, Writers, restore_archive, write_archive};
+use volumes::{
+    Compression, Error, LocalVolume, Writers, restore_archive, write_archive, write_archive_if_quiet,
+};
 
 use crate::snapshot;
 use crate::sources::directories;
@@ -193,4 +195,47 @@ fn data_after_the_end_of_an_archive_and_short_texts_are_refused() {
     let bytes = archive(&source, Compression::None);
     assert!(refusal(&bytes.repeat(2)).contains("more data follows"));
     assert!(refusal(b"kind: Service\n").contains("this is not a tar archive"));
+}
+
+/// An output that runs a function before its first write, which comes after all small files were read.
+struct Interfering<F>(Option<F>);
+
+impl<F: FnOnce()> Write for Interfering<F> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.take().into_iter().for_each(|interfere| interfere());
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn an_archive_beside_writers_counts_only_if_nothing_has_changed() {
+    let changes: [fn(&Path) -> std::io::Result<()>; 5] = [
+        |root| fs::write(root.join("zz"), "same"),
+        |root| fs::write(root.join("d".repeat(99)).join("new"), ""),
+        |root| fs::remove_file(root.join("zz")),
+        |root| fs::rename(root.join("zz"), root.join("owned")),
+        |root| chown(root.join("zz"), Some(1), None),
+    ];
+    let ((_all, source, target), others) = (directories(), changes.map(|_| directories()));
+    others.iter().for_each(|(_, root, _)| fill(root));
+    fill(&source);
+    let (volume, mut bytes) = (LocalVolume::open(&source).unwrap(), Vec::new());
+    fs::write(source.join("zz"), "text").unwrap();
+    assert!(!write_archive_if_quiet(&volume, u64::MAX, &mut bytes).unwrap(), "a write could be in progress");
+    std::thread::sleep(volumes::SETTLING_TIME);
+
+    assert!(!write_archive_if_quiet(&volume, 300_000, &mut bytes).unwrap(), "it is too large");
+    assert!(write_archive_if_quiet(&volume, u64::MAX, &mut bytes).unwrap());
+    restore_archive(bytes.as_slice(), &target).unwrap();
+    snapshot::assert_equal(&source, &target);
+    for (number, (change, (_, root, _))) in changes.iter().zip(&others).enumerate() {
+        let mut output = Interfering(Some(|| change(root).unwrap()));
+        let is_quiet =
+            write_archive_if_quiet(&LocalVolume::open(root).unwrap(), u64::MAX, &mut output).unwrap();
+        assert!(output.0.is_none() && !is_quiet, "{number}");
+    }
 }

@@ -1,19 +1,26 @@
 //! Writes the archive of a copy, with the files of one moment.
 //!
 //! If a replica uses the copy, passes make a temporary copy while it runs, and its containers are frozen for the last
-//! one. The archive then has the files that a crash of all its processes would have left. Other copies are read
-//! directly.
+//! one. The archive then has the files that a crash of all its processes would have left. Copying small files takes
+//! several times as long as reading them, so a copy that is not changing is first tried without that. Copies that no
+//! replica uses are read directly.
 
 use std::{
-    io::{self, Write},
+    fs::File,
+    io::{self, Seek as _, Write},
     time::{Duration, Instant},
 };
 
 use model::{CopyId, VolumeKey};
 use runtime::FreezeError;
-use volumes::{Compression, Copying, Destination, LocalVolume, MAX_FREEZE, Temporary, Watched, Writers};
+use volumes::{
+    Compression, Copying, Destination, LocalVolume, MAX_FREEZE, Space, Temporary, Watched, Writers,
+};
 
 use crate::host::{CopyLock, Host, volumes::freezes::Frozen};
+
+/// Limits the work that is lost if a file changes at the end of the try without a temporary copy.
+const MAX_TRIED_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
@@ -27,6 +34,8 @@ pub(super) enum Error {
     Freeze(#[from] FreezeError),
     #[error("a replica has started with the volume while it was read; try again")]
     Started,
+    #[error("cannot send the archive")]
+    Send(#[from] io::Error),
     #[error(transparent)]
     Volume(#[from] volumes::Error),
 }
@@ -39,10 +48,16 @@ pub(super) struct Backup<'a> {
 }
 
 impl Backup<'_> {
-    pub(super) fn write(&self, output: impl Write) -> Result<(), Error> {
+    pub(super) fn write(&self, mut output: impl Write) -> Result<(), Error> {
         let (source, lock) = self.host.lock_for_reading(self.key, self.id)?;
         if !self.host.uses_copy(self.id) {
             return write_unused(&source, &lock, output);
+        }
+        if let Some(mut archive) = self.archive_if_quiet(&source) {
+            drop(lock);
+            archive.rewind()?;
+            io::copy(&mut io::BufReader::with_capacity(volumes::BLOCK_BYTES as usize, archive), &mut output)?;
+            return Ok(output.flush()?);
         }
         match self.snapshot(&source) {
             Ok(snapshot) => {
@@ -60,6 +75,14 @@ impl Backup<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns a deleted file with the archive. After a failure, the temporary copy succeeds or explains it.
+    fn archive_if_quiet(&self, source: &LocalVolume) -> Option<File> {
+        let folder = self.host.volumes.create_temporary_copy().ok()?;
+        let room = Space::around(folder.path()).ok()?.room().ok()?;
+        let archive = File::create_new(folder.path().join("archive")).ok()?;
+        volumes::write_archive_if_quiet(source, room.min(MAX_TRIED_BYTES), &archive).ok()?.then_some(archive)
     }
 
     /// Returns a copy with the files of one moment.
