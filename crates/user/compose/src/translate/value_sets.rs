@@ -102,6 +102,10 @@ pub(super) enum ContentError {
     Unreadable(String, String),
 }
 
+fn shown_path(root: &str, key: &str) -> String {
+    if key == UNNAMED { root.to_owned() } else { format!("{root}/{key}") }
+}
+
 impl Content {
     /// Also ends cycles of links.
     const MAX_ENTRIES: usize = 5_000;
@@ -126,6 +130,11 @@ impl Content {
         }
         let mut content = Content { excluded: excluded.clone(), ..Content::default() };
         content.add(files, path, shown, UNNAMED)?;
+        // Searching takes far longer than reading, so it waits until all files have fitted.
+        content.is_sensitive |= content
+            .values
+            .iter()
+            .any(|(key, value)| credentials::is_sensitive_file(&shown_path(shown, key), &value.0));
         let tracked = LazyCell::new(|| files.tracked(path));
         for (key, found) in content.metadata.iter_mut().filter(|(_, found)| found.kind == FileKind::File) {
             found.mode = LocalFiles::mode_of_file(found.mode, || tracked.contains(&path.join(key)));
@@ -147,7 +156,7 @@ impl Content {
     }
 
     fn add(&mut self, files: &dyn Files, path: &Path, root: &str, key: &str) -> Result<(), ContentError> {
-        let shown = if key == UNNAMED { root.to_owned() } else { format!("{root}/{key}") };
+        let shown = shown_path(root, key);
         let failed = |error: FileError| match error {
             FileError::TooLarge => ContentError::TooLarge,
             FileError::NotFound | FileError::Other(_) => {
@@ -168,8 +177,7 @@ impl Content {
                 let is_public = metadata.mode & 0o004 != 0;
                 self.bytes += key.len() + bytes.len();
                 self.has_public_file |= is_public;
-
-                self.is_sensitive |= !is_public || credentials::is_sensitive_file(&shown, &bytes);
+                self.is_sensitive |= !is_public;
                 if metadata.mode & 0o100 != 0 {
                     self.executable.insert(key.to_owned());
                 }
