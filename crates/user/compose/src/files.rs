@@ -78,7 +78,7 @@ impl LocalFiles {
 
     /// Whether a file or folder differs between checkouts of one commit, and is no input of a deploy.
     pub fn is_of_checkout(path: &Path) -> bool {
-        path.ends_with(".git") || path.ends_with(".DS_Store")
+        path.file_name().is_some_and(|name| name == ".git" || name == ".DS_Store")
     }
 
     /// Whether a file only keeps its folder in a repository, or belongs to the Finder.

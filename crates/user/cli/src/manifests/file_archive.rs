@@ -178,7 +178,7 @@ fn write(
     written.flush().map(|()| written.finish())
 }
 
-/// Lists the files, folders and links in a fixed order.
+/// Lists the files, folders and links in the order of their paths.
 pub fn entries(files: &LocalFiles) -> io::Result<Vec<Entry>> {
     let top = files.path.metadata()?;
     if !top.is_dir() && !top.is_file() {
@@ -190,10 +190,12 @@ pub fn entries(files: &LocalFiles) -> io::Result<Vec<Entry>> {
         if bytes > MAX_BYTES || all.len() + waiting.len() > MAX_ENTRIES {
             return Err(io::Error::other(format!("it has more than 1 GiB or {MAX_ENTRIES} entries")));
         }
-        if LocalFiles::DATABASE_FILES.iter().any(|name| path.ends_with(name)) {
+        if path.file_name().is_some_and(|name| LocalFiles::DATABASE_FILES.iter().any(|known| name == *known))
+        {
             return Err(io::Error::other("it contains the files of a database"));
         }
         if found.is_dir() && !files.excluded.contains(&path) {
+            let first = waiting.len();
             for entry in path.read_dir().map_err(|error| at(&path, &error))? {
                 let (inner, found) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
                 if !LocalFiles::is_of_checkout(&inner)
@@ -202,10 +204,11 @@ pub fn entries(files: &LocalFiles) -> io::Result<Vec<Entry>> {
                     waiting.push((inner, found));
                 }
             }
+            // Within a folder, bytes have the order of paths, and are compared much faster.
+            waiting[first..].sort_unstable_by(|(one, _), (other, _)| other.as_os_str().cmp(one.as_os_str()));
         }
         all.push((path, found));
     }
-    all.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     Ok(all)
 }
 
@@ -260,6 +263,7 @@ mod tests {
             }
             let files = LocalFiles { path, excluded: Vec::new(), owner: None, hidden_bits: 0 };
             let all = entries(&files).unwrap();
+            assert!(all.is_sorted_by_key(|(path, _)| path));
             let parts = parts(&all);
             let listed = BTreeSet::from_iter(parts.iter().flatten().map(|(path, _)| path));
             assert_eq!(listed.len(), all.len());
