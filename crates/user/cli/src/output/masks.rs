@@ -29,8 +29,9 @@ struct Masks {
 pub fn spare(names: impl IntoIterator<Item = String>) {
     let masks = &mut *MASKS.write().unwrap_or_else(PoisonError::into_inner);
     for name in names {
-        masks.hidden.retain(|(_, value)| !name.contains(value));
-        masks.names.insert(name);
+        if masks.names.insert(name.clone()) {
+            masks.hidden.retain(|(_, value)| !name.contains(value));
+        }
     }
 }
 
@@ -68,7 +69,7 @@ pub fn add(name: &str, value: &str) {
     // The mask of a word such as `secret` would garble messages, and thereby reveal it.
     let is_word = |text: &str| text.len() <= 8 && text.bytes().all(|byte| byte.is_ascii_lowercase());
     let Masks { hidden, names } = &mut *MASKS.write().unwrap_or_else(PoisonError::into_inner);
-    for text in forms.filter(|text| text.len() >= 4 && !is_word(text)) {
+    for text in BTreeSet::from_iter(forms.filter(|text| text.len() >= 4 && !is_word(text))) {
         if names.iter().all(|name| !name.contains(&text)) {
             hidden.insert((Reverse(text.len()), text));
         }
@@ -77,7 +78,8 @@ pub fn add(name: &str, value: &str) {
 
 pub fn masked(text: &str) -> String {
     let masks = MASKS.read().unwrap_or_else(PoisonError::into_inner);
-    masks.hidden.iter().fold(text.to_owned(), |text, (_, value)| text.replace(value, MASK))
+    let present = masks.hidden.iter().filter(|(_, value)| text.contains(value));
+    present.fold(text.to_owned(), |text, (_, value)| text.replace(value, MASK))
 }
 
 /// Masks the output of a program. Anything but text stays as it is.
