@@ -70,12 +70,16 @@ impl Control {
     /// Returns the refusal of a new port on which a program of a host listens. It names the program only to a caller
     /// that is not limited to namespaces.
     pub(super) async fn port_in_use(&self, declarations: &[Declaration], is_limited: bool) -> Option<Status> {
+        let services = declarations.iter().filter_map(Declaration::as_service);
+        let declared = services.flat_map(|it| it.spec.template.ports.iter().map(move |port| (it, port)));
+        let mut new = Vec::from_iter(declared.filter(|(_, port)| port.publish.is_some()));
+        if new.is_empty() {
+            return None;
+        }
         let state = self.event_loop.local_view().state;
         let templates = state.services().filter_map(|service| state.target_template(service));
         let present = Vec::from_iter(templates.flat_map(|it| &it.ports).filter(|it| it.publish.is_some()));
-        let services = declarations.iter().filter_map(Declaration::as_service);
-        let declared = services.flat_map(|it| it.spec.template.ports.iter().map(move |port| (it, port)));
-        let new = Vec::from_iter(declared.filter(|(_, port)| !present.contains(port)));
+        new.retain(|(_, port)| !present.contains(port));
         let ports: Ports = new.iter().flat_map(|(_, port)| numbers(port)).collect();
         if ports.is_empty() {
             return None;
