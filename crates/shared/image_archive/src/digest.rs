@@ -1,15 +1,29 @@
 //! Readers and writers that compute the digest of the data that passes through them.
 
+use std::fmt;
 use std::io::{self, Read, Write};
 
 use image_name::Digest;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 /// Computes a digest incrementally, and counts the bytes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone)]
 pub struct Hasher {
-    hash: Sha256,
+    /// On processors without instructions for SHA-256, ring is twice as fast as sha2.
+    hash: Context,
     count: u64,
+}
+
+impl Default for Hasher {
+    fn default() -> Hasher {
+        Hasher { hash: Context::new(&SHA256), count: 0 }
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hasher").field("count", &self.count).finish_non_exhaustive()
+    }
 }
 
 impl Hasher {
@@ -25,7 +39,8 @@ impl Hasher {
 
     /// Returns the digest and the number of the bytes.
     pub fn finish(self) -> (Digest, u64) {
-        (Digest::of_hash(self.hash.finalize().into()), self.count)
+        let hash = self.hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
+        (Digest::of_hash(hash), self.count)
     }
 }
 
