@@ -75,7 +75,7 @@ impl Agent {
                 digest: format!("sha256:{}", "0".repeat(64)),
                 ..Default::default()
             }],
-            level: 0,
+            level: model::FeatureLevel::NEWEST.0,
             tunnel_key: None,
             running: None,
         }
