@@ -76,15 +76,14 @@ fn goes_forward(draft: &Draft<'_>) -> bool {
 
 /// Returns when the rollout has lost an old replica of a slot.
 fn lost_at(draft: &Draft<'_>, slot: Slot) -> Option<Timestamp> {
-    if !goes_forward(draft) || draft.replicas().any(|one| one.may_be_upgrading) {
-        return None;
-    }
     let lost = draft.slot(slot).iter().filter(|old| old.eviction.is_lost() && old.revision != draft.target);
     let times = lost.filter_map(|old| {
         let stored = draft.state.replica(old.id)?;
         Some(draft.state.node(stored.node?)?.down_since? + draft.service.spec.node_loss.replace_after)
     });
-    times.max().filter(|at| *at > draft.rollout.started_at && *at <= draft.now)
+    let at = times.max().filter(|at| *at > draft.rollout.started_at && *at <= draft.now)?;
+    // This is asked for each slot, so the look at all replicas comes last.
+    (goes_forward(draft) && !draft.replicas().any(|one| one.may_be_upgrading)).then_some(at)
 }
 
 /// Whether an outdated replica is a stand-in whose slot still needs it, also if it is not ready yet.
