@@ -170,7 +170,7 @@ async fn join_one(
         token: token.reveal().to_string(),
         role: v1::HostRole::Agent.into(),
         certificate_request: key.request()?.der().to_vec().into(),
-        level: 0,
+        level: model::FeatureLevel::NEWEST.0,
         node_name: None,
         former_certificate: String::new(),
         former_request: Default::default(),
