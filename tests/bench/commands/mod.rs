@@ -6,6 +6,7 @@ use std::{
     fs,
     path::PathBuf,
     process::{Command, Stdio},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
@@ -19,13 +20,15 @@ use tests::{
 
 use crate::{memory::own_mebibytes, swarm::daemon::Daemon};
 
-const ROWS: &str = include_str!("rows.txt");
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/commands");
+static ROWS: LazyLock<String> =
+    LazyLock::new(|| fs::read_to_string(format!("{HERE}/rows.txt")).expect("the rows"));
 const SCALES: [u32; 2] = [1, 10];
 /// A laptop with a round trip of 50 ms, which reaches the cluster and Docker's engine over TCP.
 const LINK: &str = r#"
     "$HERE/../../delay" 25 0; ip netns add laptop; ip link set near master lan up; ip link set far netns laptop up
     ip -n laptop address add 10.77.0.99/24 dev far; ip -n laptop link set lo up"#;
+const REGISTRY: &str = "{version: '0.1', http: {addr: '127.0.0.1:5000', secret: none}, storage: {filesystem: {rootdirectory: ../registry}}}";
 const PAGE: &str =
     r#"page() { curl -fsSL --noproxy '*' -b cookies -c cookies -o /dev/null "${UI%%/\?*}$1"; }"#;
 
@@ -56,7 +59,8 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
     let listed = help.split("\nOptions:").next().unwrap_or_default().lines();
     let names =
         listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).filter(|it| !it.is_empty());
-    let missing = names.filter(|name| !timed().any(|row| row.split(' ').nth(1) == Some(name)));
+    let missing =
+        names.filter(|name| !timed().any(|row| format!("{row} ").contains(&format!("wharf {name} "))));
     println!("\nnot timed here: {}", Vec::from_iter(missing).join(" "));
     Ok(())
 }
@@ -86,7 +90,12 @@ fn measure(rounds: usize) -> [[Column; 2]; 2] {
     relay
         .arg("TCP-LISTEN:2375,fork,reuseaddr,nodelay,backlog=512")
         .arg(format!("UNIX:{}", text(engine.socket())));
-    let mut relay = relay.stdin(Stdio::null()).spawn().expect("socat is installed");
+    let relay = relay.stdin(Stdio::null()).spawn().expect("socat is installed");
+    fs::write(folder.join("registry.yml"), REGISTRY).expect("a file");
+    let mut registry = engine.in_network();
+    registry.args(["docker-registry", "serve", "registry.yml"]).current_dir(&folder);
+    let registry =
+        registry.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nsenter is installed");
     let token = hosts.cluster.ok(&["token", "create", "laptop", "--role", "admin"]).trim().to_owned();
     let variables = [("WHARF_TOKEN", token), ("DOCKER_HOST", "tcp://10.77.0.1:2375".to_owned())];
     let laptop = Shell { folder, launcher: "nsenter --net=/run/netns/laptop", variables };
@@ -97,7 +106,9 @@ fn measure(rounds: usize) -> [[Column; 2]; 2] {
         println!("size {scale}: the server ends with {server} MiB, and the agent with {agent} MiB");
         columns
     });
-    relay.kill().and_then(|()| relay.wait()).expect("socat ends");
+    for mut child in [relay, registry] {
+        child.kill().and_then(|()| child.wait()).expect("it ends");
+    }
     columns
 }
 
@@ -129,16 +140,19 @@ impl Shell {
         succeed(&mut self.command(&["bash", "-ec", script]));
     }
 
-    fn cost(&self, script: &str, ui: &Dashboard) -> Cost {
-        let script = format!("{PAGE}; {script}");
-        let mut command = self.command(&["time", "-q", "-f", "%M", "-o", "../memory", "bash", "-c", &script]);
+    fn cost(&self, script: &str, ui: &Dashboard) -> Result<Cost, String> {
+        let whole = format!("{PAGE}; {script}");
+        let mut command = self.command(&["time", "-q", "-f", "%M", "-o", "../memory", "bash", "-c", &whole]);
         let began = Instant::now();
         let output = output_of(command.env("UI", &ui.address));
         let time = began.elapsed();
+        eprintln!("{:>8} ms  {script}", time.as_millis());
         // `status` reports problems with these codes.
-        assert!(matches!(output.code, 0 | 12 | 13), "{script}: {output:#?}");
+        if !matches!(output.code, 0 | 12 | 13) {
+            return Err(format!("{script}: {output:#?}"));
+        }
         let memory = fs::read_to_string(self.folder.with_file_name("memory")).expect("GNU time is installed");
-        Cost { time, kibibytes: memory.trim().parse().expect("a number") }
+        Ok(Cost { time, kibibytes: memory.trim().parse().expect("a number") })
     }
 
     /// Runs all rows in each round, and returns the medians.
@@ -151,7 +165,11 @@ impl Shell {
                 return None;
             }
             let (own, peer) = commands(row);
-            Some([Some(own), peer].map(|script| script.map(|script| self.cost(script, &ui))))
+            let own = self.cost(own, &ui).unwrap_or_else(|failure| panic!("{failure}"));
+            // Docker sometimes fails to remove a network. Its cell then stays empty.
+            let peer =
+                peer.and_then(|peer| self.cost(peer, &ui).inspect_err(|failure| eprintln!("{failure}")).ok());
+            Some([Some(own), peer])
         };
         let all: Vec<Column> = (0..rounds).map(|_| rows().filter_map(run_row).collect()).collect();
         let median = |row: usize, side: usize| {

@@ -71,6 +71,13 @@ impl Daemon {
         format!("unix://{}", self.socket().display())
     }
 
+    /// Returns the beginning of a command that runs in the daemon's network.
+    pub(crate) fn in_network(&self) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/proc/{}/ns/net", self.outside.id()));
+        command
+    }
+
     /// The last lines of the daemon's log.
     pub(crate) fn log(&self) -> String {
         let text = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
