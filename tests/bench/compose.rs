@@ -48,17 +48,15 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
         took
     };
     let with_wharf = |options: &[&str]| {
-        let (took, _) = run(cluster.command(&[&["apply", "--wait", "-f", "compose.yaml"], options].concat()));
+        let (took, _) = run(cluster.command(&[&["compose", "up", "--wait"], options].concat()));
         check_application();
         run(cluster.command(&["down", "--volumes"]));
         took
     };
     println!("\nDocker Compose {}", String::from_utf8_lossy(&version.stdout).trim());
     println!("first round: wharf {:.1?}, Docker {:.1?}", with_wharf(&[]), with_docker(&[]));
-    for (title, own, docker) in
-        [("without a build", &["--no-build"][..], "--no-build"), ("with a cached build", &[], "--build")]
-    {
-        let (own, docker) = (0..rounds).map(|_| (with_wharf(own), with_docker(&[docker]))).unzip();
+    for (title, option) in [("without a build", "--no-build"), ("with a cached build", "--build")] {
+        let (own, docker) = (0..rounds).map(|_| (with_wharf(&[option]), with_docker(&[option]))).unzip();
         println!("{title}: wharf {:.1?}, Docker {:.1?}", median(own), median(docker));
     }
     cluster.end();
