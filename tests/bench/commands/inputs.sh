@@ -40,4 +40,5 @@ object Job report "spec: {image: 'box:1', command: [sleep, '0'], schedule: '0 0 
 service 1 1 >one.yaml
 wharf apply -q --no-wait -f all.yaml
 wharf wait -q other/s1
-while wharf get routes -A -o json | grep -c '"pending"'; do sleep 2; done
+# Asks every two seconds until all routes have their certificates, for at most ten minutes.
+timeout 600 sh -c "while wharf get routes -A -o json | grep -c '\"pending\"'; do sleep 2; done"

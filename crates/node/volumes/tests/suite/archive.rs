@@ -12,7 +12,7 @@ use volumes::{
 };
 
 use crate::snapshot;
-use crate::sources::directories;
+use crate::sources::{directories, wait_until};
 
 /// Fills a directory with one entry of each kind.
 fn fill(root: &Path) {
@@ -226,7 +226,12 @@ fn an_archive_beside_writers_counts_only_if_nothing_has_changed() {
     let (volume, mut bytes) = (LocalVolume::open(&source).unwrap(), Vec::new());
     fs::write(source.join("zz"), "text").unwrap();
     assert!(!write_archive_if_quiet(&volume, u64::MAX, &mut bytes).unwrap(), "a write could be in progress");
-    std::thread::sleep(volumes::SETTLING_TIME);
+    // The other folders are older.
+    wait_until("the files to settle", || {
+        let mut listing = Vec::new();
+        volume.relist(&mut listing, Writers::Running, || ()).unwrap();
+        listing.iter().all(|entry| entry.is_settled)
+    });
 
     assert!(!write_archive_if_quiet(&volume, 300_000, &mut bytes).unwrap(), "it is too large");
     assert!(write_archive_if_quiet(&volume, u64::MAX, &mut bytes).unwrap());
