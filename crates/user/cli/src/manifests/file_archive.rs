@@ -141,6 +141,8 @@ fn write(
 ) -> io::Result<(Digest, u64)> {
     let mut archive = tar::Builder::new(Hashing::new(output));
     let local = owner(&files.path.metadata()?);
+    // A folder is in many parts, which would all change with its own time.
+    let time_of_folders = entries.iter().filter(|(_, it)| !it.is_dir()).map(|(_, it)| it.mtime()).max();
     for (path, found) in entries {
         let name: PathBuf =
             Path::new(LocalFiles::TOP).iter().chain(path.iter().skip(files.path.iter().count())).collect();
@@ -158,7 +160,8 @@ fn write(
         }
         header.set_uid(uid.into());
         header.set_gid(gid.into());
-        header.set_mtime(if form == Form::Shipped { found.mtime().try_into().unwrap_or(0) } else { 0 });
+        let time = if found.is_dir() { time_of_folders.unwrap_or(0) } else { found.mtime() };
+        header.set_mtime(if form == Form::Shipped { time.try_into().unwrap_or(0) } else { 0 });
         let mut append = || match found.file_type() {
             kind if kind.is_symlink() => archive.append_link(&mut header, &name, path.read_link()?),
             kind if kind.is_dir() => archive.append_data(&mut header, &name, io::empty()),
@@ -241,11 +244,14 @@ mod tests {
         fs::write(&cached, record).unwrap();
         assert_eq!(digest(60), planted, "the files were read");
 
-        // As `rsync --times` leaves it.
-        let modified = path.join("page").metadata().unwrap().modified().unwrap();
-        fs::write(path.join("new"), "two").unwrap();
-        File::open(path.join("new")).unwrap().set_modified(modified).unwrap();
-        fs::rename(path.join("new"), path.join("page")).unwrap();
+        // As `rsync --inplace --times` leaves it: only the time of the last change of status differs.
+        let (page, before) = (path.join("page"), path.join("page").metadata().unwrap());
+        let changed = |it: &fs::Metadata| (it.ctime(), it.ctime_nsec());
+        fs::write(&page, "two").unwrap();
+        while {
+            File::open(&page).unwrap().set_modified(before.modified().unwrap()).unwrap();
+            changed(&page.metadata().unwrap()) == changed(&before)
+        } {}
         assert_eq!(digest(60), inputs(&files, None, SystemTime::now()).unwrap());
     }
 
