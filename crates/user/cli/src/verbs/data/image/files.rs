@@ -39,9 +39,16 @@ pub async fn push_all(client: &Client, namespace: &model::Name, declared: &Decla
             FeatureLevel(client.clone().get_version(v1::GetVersionRequest {}).await?.get_ref().level_in_use);
         let name = name_in_cluster(namespace, reference)?;
         let (store, registry) = (Store::create("wharf-files-")?, client.images());
+        let send = async |earlier: &[Descriptor]| {
+            let index = tokio::task::block_in_place(|| write_image(files, level, earlier, &store));
+            push(&registry, &store, &name, index.or_cannot("pack", &files.path)?, None).await
+        };
         let earlier = reusable_layers(&registry, &name).await;
-        let index = tokio::task::block_in_place(|| write_image(files, level, &earlier, &store));
-        push(&registry, &store, &name, index.or_cannot("pack", &files.path)?, None).await?;
+        match send(&earlier).await {
+            // The node with those layers was lost meanwhile.
+            Err(_) if reusable_layers(&registry, &name).await.len() < earlier.len() => send(&[]).await?,
+            sent => sent?,
+        };
     }
     Ok(())
 }

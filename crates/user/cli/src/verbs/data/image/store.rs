@@ -69,6 +69,11 @@ impl Store {
     }
 
     pub fn open(&self, digest: &Digest) -> Result<File, Failure> {
+        // Parts that the cluster had are not stored here.
+        if !self.blobs.contains(digest) {
+            let message = format!("the cluster has lost the part {digest} during the push");
+            return Err(Failure::new(message).help("run the command again"));
+        }
         self.blobs.open(digest).or_fail(UNREADABLE)
     }
 
