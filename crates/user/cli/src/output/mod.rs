@@ -26,6 +26,7 @@ pub mod terminal;
 pub mod transfer;
 
 use std::{
+    collections::BTreeSet,
     io::{ErrorKind, Write},
     sync::{
         LazyLock,
@@ -128,6 +129,20 @@ pub fn report_wait(line: &str) {
 pub fn report(text: &str) {
     let mut out = anstream::stderr().lock();
     let _ = out.write_all(harmless(&masks::masked(text)).as_bytes()).and_then(|()| out.flush());
+}
+
+/// Returns the results of independent requests, or the first failure. Other failures are printed.
+pub fn collect_answers<T>(results: impl IntoIterator<Item = Result<T, Failure>>) -> Result<Vec<T>, Failure> {
+    let (mut values, mut first, mut texts) = (Vec::new(), None, BTreeSet::new());
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(failure) if !texts.insert(failure.render()) => {}
+            Err(failure) if first.is_none() => first = Some(failure),
+            Err(failure) => report(&failure.render()),
+        }
+    }
+    first.map_or(Ok(values), Err)
 }
 
 pub fn warn_of<T: std::fmt::Display>(warnings: &[T]) {

@@ -14,7 +14,7 @@ use proto::v1::{
 use super::project::{self, Scope};
 use crate::{
     exit::Failure,
-    output::{eprint, say, transfer},
+    output::{collect_answers, eprint, say, transfer},
 };
 
 /// Returns the notes of the server.
@@ -163,14 +163,12 @@ pub async fn remove_volumes(client: &mut Client, volumes: &[&VolumeView], data: 
     let names = first_few(volumes.iter().map(|found| &found.volume.key), 3);
     let answers = transfer::show(&names, || "deleting its data".to_owned(), removing).await;
     // Nodes can report copies while a volume is deleted, so the earlier listing is outdated.
-    let (listing, mut result) = (list_again(client, Some(&first.volume.key.namespace)).await, Ok(()));
-    for (found, answer) in volumes.iter().zip(answers) {
-        match answer {
-            Ok(removed) => report_removal(found, &removed.get_ref().notes, listing.as_ref().ok()),
-            Err(status) => result = result.and(Err(status.into())),
-        }
-    }
-    result.and(listing.map(drop).map_err(Failure::from))
+    let listing = list_again(client, Some(&first.volume.key.namespace)).await;
+    collect_answers(volumes.iter().zip(answers).map(|(found, answer)| {
+        report_removal(found, &answer?.get_ref().notes, listing.as_ref().ok());
+        Ok(())
+    }))?;
+    Ok(listing.map(drop)?)
 }
 
 fn report_removal(found: &VolumeView, notes: &[String], listing: Option<&Listing>) {

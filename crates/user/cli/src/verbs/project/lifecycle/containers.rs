@@ -25,7 +25,7 @@ use proto::v1;
 
 use crate::{
     exit::{Code, Failure},
-    output::{eprint, plan::folder_data, progress::Progress, say, warn_of},
+    output::{collect_answers, eprint, plan::folder_data, progress::Progress, say, warn_of},
     verbs::containers::job,
     wait::{Driver, WaitTarget},
 };
@@ -329,7 +329,7 @@ impl<'a> Containers<'a> {
         // A failure cancels no request, so the result does not depend on their timing.
         let answers: Vec<_> =
             stream::iter(keys).map(instruct).buffered(client::MAX_PARALLEL_CALLS).collect().await;
-        self.wait(answers.into_iter().collect::<Result<_, _>>()?).await
+        self.wait(collect_answers(answers)?).await
     }
 
     async fn wait(&mut self, goals: Vec<(Goal, ServiceKey)>) -> Result<(), Setback> {
