@@ -80,9 +80,12 @@ impl Backup<'_> {
     /// Returns a deleted file with the archive. After a failure, the temporary copy succeeds or explains it.
     fn archive_if_quiet(&self, source: &LocalVolume) -> Option<File> {
         let folder = self.host.volumes.create_temporary_copy().ok()?;
-        let room = Space::around(folder.path()).ok()?.room().ok()?;
+        let space = Space::around(folder.path()).ok()?;
         let archive = File::create_new(folder.path().join("archive")).ok()?;
-        volumes::write_archive_if_quiet(source, room.min(MAX_TRIED_BYTES), &archive).ok()?.then_some(archive)
+        let allows = |bytes| !(self.is_cancelled)() && space.room().is_ok_and(|room| room >= bytes as u64);
+        let (max_bytes, output) =
+            (space.room().ok()?.min(MAX_TRIED_BYTES), Guarded { output: &archive, allows });
+        volumes::write_archive_if_quiet(source, max_bytes, output).ok()?.then_some(archive)
     }
 
     /// Returns a copy with the files of one moment.
@@ -129,26 +132,23 @@ impl Destination for Snapshot<'_> {
 
 /// Reads a copy without writers. `lock` is older than the knowledge that no container runs with it.
 fn write_unused(directory: &LocalVolume, lock: &CopyLock<'_>, output: impl Write) -> Result<(), Error> {
-    let output = UntilStart { output, lock };
+    // The archive of a copy that may have changed gets no end.
+    let output = Guarded { output, allows: |_| !lock.has_seen_start() };
     match volumes::write_archive(directory, Writers::Stopped, Compression::Zstd, output) {
         Err(_) if lock.has_seen_start() => Err(Error::Started),
         written => Ok(written?),
     }
 }
 
-/// An output that fails once a container starts, so that the archive of a copy that may have changed has no end.
-struct UntilStart<'a, W> {
+/// An output that asks before each write, with its size.
+struct Guarded<W, F> {
     output: W,
-    lock: &'a CopyLock<'a>,
+    allows: F,
 }
 
-impl<W: Write> Write for UntilStart<'_, W> {
+impl<W: Write, F: Fn(usize) -> bool> Write for Guarded<W, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.lock.has_seen_start() {
-            Err(io::Error::other(Error::Started))
-        } else {
-            self.output.write(bytes)
-        }
+        if (self.allows)(bytes.len()) { self.output.write(bytes) } else { Err(io::Error::other("abandoned")) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
