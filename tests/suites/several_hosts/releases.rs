@@ -157,6 +157,22 @@ volumes: {data: {}}";
 }
 
 #[test]
+fn a_release_that_allows_downgrades_itself_returns_to_the_older_image() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    let services = r"
+  db: {<<: *idle, command: sh -c 'echo >>/data/starts; exec sleep 9999', volumes: ['data:/data']}
+volumes: {data: {}}";
+    shop.write(services);
+    shop.ok("wharf up -d");
+    let crashing = services.replace("exec sleep 9999'", "exit 1', image: 'db:1', restart: always");
+    shop.write(&crashing.replace("data: {}", "data: {x-wharf: {allowDowngrade: true}}"));
+    shop.says("wharf up -d", 3, &["was taken back"]);
+    shop.ok("wharf exec db -- cat /data/starts");
+    hosts.end();
+}
+
+#[test]
 fn a_slow_upgrade_outlasts_its_deadlines_and_further_deploys_and_then_serves() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));

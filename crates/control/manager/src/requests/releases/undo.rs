@@ -10,7 +10,7 @@ use std::{
 
 use model::{
     ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseState, ReleasedService,
-    ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp,
+    ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp, UpdatePolicy,
     listing::first_few,
 };
 use store::{Apply, Command, Rejected};
@@ -260,6 +260,7 @@ impl<C: Codec> Manager<C> {
                 annotations: old.annotations.clone(),
                 spec: ServiceSpec {
                     replicas: if keeps_number(&old.spec) { service.replicas() } else { old.spec.replicas },
+                    update: update_policy(&old.spec.update, service, record),
                     ..old.spec.with_template(template)
                 },
                 schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
@@ -269,6 +270,16 @@ impl<C: Codec> Manager<C> {
         };
         [undo].into_iter().chain(apply.map(Command::Apply)).collect()
     }
+}
+
+/// Returns the earlier policy, with the downgrades on which the return from a new revision relies.
+fn update_policy(earlier: &UpdatePolicy, service: &Service, record: &LastRelease) -> UpdatePolicy {
+    let mut policy = earlier.clone();
+    if record.from != Some(record.to) {
+        let allowed = service.spec.update.allow_downgrade.iter();
+        policy.allow_downgrade.extend(allowed.filter(|it| !earlier.allow_downgrade.contains(it)).cloned());
+    }
+    policy
 }
 
 /// Returns the entry of the history after a user has taken it back.
