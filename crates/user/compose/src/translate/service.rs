@@ -108,9 +108,6 @@ impl<'a> Assembler<'a> {
             self.traefik.translate(context, workload, &mut self.sets, &mut spec);
             lifecycle::update(workload, start_limit_ms, &mut spec);
             lifecycle::fail_fast(context, workload, &mut spec);
-            for (volume, field) in workload.members().flat_map(|it| self.storage.with_downgrades(it.key)) {
-                spec.add("update.allowDowngrade", volume.as_str(), field);
-            }
         }
         lifecycle::end_restarts(context, workload, &mut spec);
         // Overlapping runs need two replicas in a slot, and scheduled jobs have no model under Docker.
@@ -121,6 +118,11 @@ impl<'a> Assembler<'a> {
         extension::inherit_failover(context.root, &mut spec);
         extension::inherit_logs(context.root, &mut spec);
         extension::merge(owner, &mut spec);
+        if workload.mode != Mode::Job {
+            for (volume, field) in workload.members().flat_map(|it| self.storage.with_downgrades(it.key)) {
+                spec.add("update.allowDowngrade", volume.as_str(), field);
+            }
+        }
         if spec.list("dependsOn").is_empty() {
             spec.remove(&["dependsOnStart".to_owned()]);
             spec.remove(&["dependsOnOptional".to_owned()]);

@@ -215,3 +215,13 @@ fn a_ci_runner_with_the_socket_of_docker_is_advised_to_run_docker_in_a_container
         Vec::from_iter(translate(&files(), text).unwrap().obstacles.into_iter().map(|it| it.problem));
     assert!(format!("{obstacles:?}").contains("`image: docker:dind`"), "{obstacles:?}");
 }
+
+#[test]
+fn a_volume_allows_downgrades_beside_those_that_its_service_lists() {
+    let text = "services:
+  a: {image: a, volumes: ['db:/db', 'uploads:/uploads'], x-wharf: {update: {allowDowngrade: [/db]}}}
+volumes: {db: {}, uploads: {x-wharf: {allowDowngrade: true}}}";
+    let translation = translate(&files(), text).unwrap();
+    let service = translation.objects.iter().find_map(Declaration::as_service).unwrap();
+    assert_eq!(service.spec.update.allow_downgrade, ["/db", "uploads"]);
+}
