@@ -32,5 +32,9 @@ services:
           timeout: 5s
           failures: 3
       checkTiming: null
-      # A new standby is ready when it has copied the whole database.
-      update: {healthyDeadline: 2h, progressDeadline: 2h}
+      update:
+        # A new standby is ready when it has copied the whole database.
+        healthyDeadline: 2h
+        progressDeadline: 2h
+        # A member refuses data of another major version, so a failed update can return to the earlier image.
+        allowDowngrade: [/var/lib/member, /var/lib/postgresql, /var/lib/postgresql/data]
