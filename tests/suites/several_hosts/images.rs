@@ -83,7 +83,7 @@ mod full {
         hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
         let holders = crate::several_hosts::pushes::holders(&hosts, &image);
         assert_eq!(holders.iter().filter(|holder| **holder != first).count(), 2, "{holders:?}");
-        assert_eq!(registry.pulls(), 1);
+        assert_eq!(registry.pulls(), 2, "one reads the `VOLUME` paths, and one is that of the first host");
         drop(registry);
         hosts.cluster.ok(&["delete", "box", "--wait"]);
         hosts.end();
