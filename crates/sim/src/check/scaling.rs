@@ -218,7 +218,8 @@ impl World {
         }
     }
 
-    /// At the end, a service in a rush has the replicas that it needs, and an idle one sleeps.
+    /// At the end, a service in a rush has the replicas that it needs, and an idle one sleeps. One with `measure`
+    /// is a worker, which stays awake because no site sleeps beside it.
     pub(super) fn unfollowed_load(&self, view: &View) -> Option<String> {
         let service = view.state.service(&key(ELASTIC))?;
         let mut replicas = view.state.replicas_of(&service.key).filter(|it| it.desired == Desired::Running);
@@ -235,6 +236,7 @@ impl World {
             service
                 .spec
                 .sleep_after
+                .filter(|_| !service.spec.measures())
                 .and(replicas.find(|it| is_awake(it.id)))
                 .map(|it| format!("{} is awake", it.id))
         }

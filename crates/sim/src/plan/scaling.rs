@@ -38,6 +38,8 @@ impl Plan {
             let mut draft = ServiceDraft::draw(ELASTIC, &Behaviour::SOUND, random);
             let spec = &mut draft.spec;
             (spec.replicas, spec.depends_on, spec.depends_on_start) = (scale.min, Vec::new(), Vec::new());
+            // A limit below the signal's processor is refused.
+            spec.template.main.resources.cpu.take_if(|_| matches!(scale.signal, Some(Signal::Cpu(_))));
             spec.template.ports[0].publish = Some(8_000 + ELASTIC as u16);
             draft.resolve_contradictions();
             (draft.spec.replicas, draft.spec.scale, draft.spec.sleep_after) =
