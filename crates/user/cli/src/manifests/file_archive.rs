@@ -244,6 +244,13 @@ mod tests {
         fs::write(&cached, record).unwrap();
         assert_eq!(digest(60), planted, "the files were read");
 
+        // As `rsync --times` leaves it.
+        let modified = path.join("page").metadata().unwrap().modified().unwrap();
+        fs::write(path.join("new"), "new").unwrap();
+        File::open(path.join("new")).unwrap().set_modified(modified).unwrap();
+        fs::rename(path.join("new"), path.join("page")).unwrap();
+        assert_eq!(digest(60), inputs(&files, None, SystemTime::now()).unwrap());
+
         // As `rsync --inplace --times` leaves it: only the time of the last change of status differs.
         let (page, before) = (path.join("page"), path.join("page").metadata().unwrap());
         let changed = |it: &fs::Metadata| (it.ctime(), it.ctime_nsec());
