@@ -27,7 +27,7 @@ fn log_ledger_and_images_of_the_first_release_are_opened() {
     let unpacked = output_of(tar.arg(cluster.folder()));
     assert_eq!(unpacked.code, 0, "{unpacked:#?}");
     cluster.resume();
-    let wait_for_output = |version: &str| {
+    let wait_for_version = |version: &str| {
         wait_for(&format!("two replicas of the {version} version"), SOON, || {
             let script = "/busybox cat /message; echo $VERSION";
             let seen = ["web.1", "web.2"]
@@ -36,14 +36,14 @@ fn log_ledger_and_images_of_the_first_release_are_opened() {
             if seen.iter().all(|output| output.stdout == expected) { Ok(()) } else { Err(seen) }
         });
     };
-    wait_for_output("second");
+    wait_for_version("second");
     assert_eq!(cluster.service("web")["metadata"]["labels"]["team"], "shop");
     let nodes = cluster.ok(&["get", "nodes", "-o", "json"]);
     let nodes: serde_json::Value = serde_json::from_str(&nodes).expect("JSON of nodes");
     assert_eq!(nodes.as_array().map(Vec::len), Some(1), "the agent has kept its identity: {nodes:#}");
     assert_eq!(nodes[0]["labels"]["disk"], "ssd");
     cluster.ok(&["rollout", "undo", "web", "--wait"]);
-    wait_for_output("first");
+    wait_for_version("first");
     cluster.end();
 }
 
@@ -156,6 +156,22 @@ fn off_site_backup_of_3711edc1_is_recovered_by_a_new_cluster() {
     );
 }
 
+#[test]
+fn disk_of_7b4dabc3_is_opened() {
+    let own: &[fn(&Host)] = &[check_host_folder, check_off_site_backups];
+    check("7b4dabc3", Server::Kept, &[CHECKS_OF_B0025DF5, CHECKS_OF_7B4DABC3, own].concat());
+}
+
+#[test]
+fn backup_of_7b4dabc3_is_restored() {
+    check("7b4dabc3", Server::Restored, &[CHECKS_OF_B0025DF5, CHECKS_OF_7B4DABC3].concat());
+}
+
+#[test]
+fn off_site_backup_of_7b4dabc3_is_recovered_by_a_new_cluster() {
+    check_recovery("7b4dabc3", &[check_failover, check_scaling_and_sleep, check_visitors]);
+}
+
 fn check_recovery(release: &str, checks: &[fn(&Host)]) {
     let hosts = host_with(release, &["data.tar.gz"], AFTER_RECORDING);
     let host = hosts.host(1);
@@ -176,6 +192,17 @@ fn check_recovery(release: &str, checks: &[fn(&Host)]) {
 
 const CHECKS_OF_B0025DF5: &[fn(&Host)] =
     &[check_services, check_routes, check_jobs, check_project, check_receiver];
+const CHECKS_OF_7B4DABC3: &[fn(&Host)] = &[
+    check_wiki,
+    check_forum,
+    check_failover,
+    check_undos,
+    check_aborted_release,
+    check_scaling_and_sleep,
+    check_visitors,
+    check_logs,
+    check_login,
+];
 /// A file in a folder of the project, in a folder of the host, and in the `VOLUME` of the image.
 const WRITTEN_BY_THE_WIKI: [&str; 3] = ["/pages/new", "/media/new", "/uploads/new"];
 
@@ -244,6 +271,14 @@ fn wait_for_answer(port: u16, path: &str, expected: &str) {
     wait_for(expected, SOON, || match http::get_at([10, 77, 0, 11].into(), port, path) {
         Ok(body) if body == expected => Ok(()),
         other => Err(other),
+    });
+}
+
+#[track_caller]
+fn wait_for_output(host: &Host, script: &str, expected: &str) {
+    wait_for(expected, SOON, || match host.sh(&format!("{script} 2>&1 || true")) {
+        output if output.contains(expected) => Ok(()),
+        output => Err(output),
     });
 }
 
@@ -387,6 +422,41 @@ fn check_host_folder(host: &Host) {
         host.sh("cat /srv/broker/data/queue /srv/broker/data/topics"),
         "in the backup\na file of the host\n"
     );
+}
+
+/// Checks that a service keeps the number that scaling has chosen, and that a visitor wakes the sleeping one.
+fn check_scaling_and_sleep(host: &Host) {
+    wait_for_output(host, "wharf exec sites/scaled.3 -- /busybox cat /www/index.html", "a site\n");
+    wait_for_answer(8090, "/", "a site\n");
+    wait_for_output(host, "wharf ps sites/sleeper", "asleep");
+    wait_for_answer(8090, "/", "a site\n");
+}
+
+/// Checks the domain of a customer with its certificate, a block, a rate limit and an error page.
+fn check_visitors(host: &Host) {
+    let visit = |name: &str| {
+        format!("curl -sS --noproxy '*' --insecure --resolve {name}:443:127.0.0.1 https://{name}/")
+    };
+    wait_for_output(host, &visit("customer.example.org"), "a site\n");
+    let certificate = host.sh("tar -xOf /srv/data.tar.gz srv/customer.example.org.pem");
+    let client = "openssl s_client -connect 127.0.0.1:443 -servername customer.example.org </dev/null";
+    wait_for_output(host, client, &certificate);
+    // The proxy's process has the real date, at which the block has ended.
+    host.sh("wharf proxy blocks -n sites | grep '127.0.0.7 .* 2015-01-02'");
+    wait_for_output(host, &visit("limited.test"), "our own 429\n");
+}
+
+/// Checks the lines of the oldest replica, which its node has archived.
+fn check_logs(host: &Host) {
+    wait_for_output(host, "wharf logs logged --search deploy", "line of deploy 1\n");
+}
+
+/// Checks that a person is still signed in, with the role of their rule.
+fn check_login(host: &Host) {
+    host.sh(
+        "export HOME=/srv/ada; wharf context ls | grep 10.77.0.11 && wharf get nodes && ! wharf scale web 0",
+    );
+    host.sh("wharf oidc ls | grep ^ops");
 }
 
 /// Restores a volume from the release's backup, and adds a backup to its repository.

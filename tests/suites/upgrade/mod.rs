@@ -19,7 +19,7 @@ const SOON: Duration = Duration::from_secs(60);
 
 /// Returns the program of the previous release.
 fn previous() -> PathBuf {
-    let built = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/releases/3711edc1/wharf");
+    let built = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/releases/7b4dabc3/wharf");
     let path = std::env::var_os("WHARF_PREVIOUS_BIN").map_or_else(built, PathBuf::from);
     assert!(path.exists(), "{} is missing: `tests/prepare previous` builds it", path.display());
     path

@@ -51,7 +51,7 @@ mod needs_previous {
     #[test]
     #[ignore = "three emulated machines need an optimized program: tests/run long"]
     fn one_command_upgrades_the_packages_of_the_last_release() {
-        let old = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/releases/3711edc1/wharf"));
+        let old = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/releases/7b4dabc3/wharf"));
         let cluster =
             Packaged::start_with(3, |_, machine| machine.copy("/root/old", old).forward(22).forward(443));
         cluster
