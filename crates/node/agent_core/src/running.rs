@@ -47,7 +47,7 @@ fn route_to(revision: RevisionNumber, listed: &ListedRoute) -> Option<Route> {
     let mut route = listed.route.clone();
     route.port = listed.ports.get(&revision).copied().map(ProbePort::Number);
     route.guards.closed |= route.is_served() && route.port.is_none();
-    // Leaders of the previous release add this `basicAuth`, which has no users.
+    // A directory that was stored before version 0.5 can have this `basicAuth`, which has no users.
     let guards = &mut route.guards;
     guards.basic_auth.take_if(|name| guards.forward_auth.as_ref().is_some_and(|auth| auth.service == *name));
     (!listed.is_preview).then_some(route)

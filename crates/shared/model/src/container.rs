@@ -119,14 +119,13 @@ impl ContainerSpec {
             env_from: _,
             unset_env: _,
             open_input: _,
-            discards_logs,
+            discards_logs: _,
             post_start: _,
             pre_stop: _,
             host: _,
-            restart,
+            restart: _,
         } = self;
-        let is_new = *discards_logs || *restart == Some(RestartWhen::IfListening);
-        if is_new { FeatureLevel::NEWEST } else { FeatureLevel::PREVIOUS }
+        FeatureLevel::PREVIOUS
     }
 
     /// Iterates over the names of the volumes that the container uses. One can occur several times.

@@ -9,8 +9,9 @@
 //! - A state below [`FeatureLevel::PREVIOUS`] is raised before the leader does anything else. Only `store::earlier`
 //!   knows the levels of such states.
 //!
-//! `store::Command::needs` returns [`FeatureLevel::NEWEST`] for each command or field that the previous release would
-//! reject or ignore. These cases are deleted when the next level begins.
+//! `store::Command::needs` returns [`FeatureLevel::LEVEL_27`] for each command or field that the previous release would
+//! reject or ignore. All other gates compare with that constant too, never with [`FeatureLevel::NEWEST`], whose next
+//! raise would turn their features off.
 
 use std::fmt;
 
@@ -36,9 +37,11 @@ pub enum LevelSkew {
 
 impl FeatureLevel {
     /// The level of this release.
-    pub const NEWEST: FeatureLevel = FeatureLevel(26);
+    pub const NEWEST: FeatureLevel = FeatureLevel(27);
     /// The level of the previous release, and the lowest with which this release works.
     pub const PREVIOUS: FeatureLevel = FeatureLevel(FeatureLevel::NEWEST.0 - 1);
+    /// The gate of all that the previous release does not know.
+    pub const LEVEL_27: FeatureLevel = FeatureLevel(27);
 
     /// Checks that a program of this level can work in a cluster whose state has the level `stored`.
     pub fn takes_part(self, stored: FeatureLevel) -> Result<(), LevelSkew> {
@@ -57,6 +60,11 @@ impl FeatureLevel {
         FeatureLevel(self.0.saturating_add(1))
     }
 }
+
+const _: () = assert!(
+    FeatureLevel::LEVEL_27.0 == FeatureLevel::NEWEST.0,
+    "delete all gates that use this constant, and then name it after the new level"
+);
 
 impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

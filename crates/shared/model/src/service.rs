@@ -228,17 +228,17 @@ impl ServiceSpec {
         let ServiceSpec {
             mode: _,
             replicas: _,
-            scale,
-            sleep_after,
-            logs,
-            update,
+            scale: _,
+            sleep_after: _,
+            logs: _,
+            update: _,
             placement: _,
             node_loss: _,
             depends_on: _,
             depends_on_start: _,
             depends_on_optional: _,
             check_timing: _,
-            image_policy,
+            image_policy: _,
             image_volumes: _,
             container_files: _,
             allow_from: _,
@@ -249,7 +249,7 @@ impl ServiceSpec {
             serve_unready: _,
             fail_open: _,
             socketcall: _,
-            routes,
+            routes: _,
             aliases: _,
             networks: _,
             backup: _,
@@ -257,18 +257,7 @@ impl ServiceSpec {
             replication: _,
             template,
         } = self;
-        let is_new = update.runs_alone
-            || scale.is_some()
-            || sleep_after.is_some()
-            || *logs != LogSettings::default()
-            || *image_policy == ImagePolicy::Never
-            || routes.iter().any(|it| {
-                it.precedes_paths
-                    || it.guards.rate_limit.is_some()
-                    || it.error_pages.is_some()
-                    || it.ask.is_some()
-            });
-        if is_new { FeatureLevel::NEWEST } else { template.needs() }
+        template.needs()
     }
 
     /// Returns the cause of the run that a rollout can wait for. `None` for jobs that do not run for a change.

@@ -93,15 +93,14 @@ impl ReplicaTemplate {
             domain_name: _,
             sysctls: _,
             host_network: _,
-            outgoing,
-            restart,
+            outgoing: _,
+            restart: _,
             stop_grace: _,
             on_partition: _,
             failover: _,
             restart_nonce: _,
         } = self;
-        let own = (restart.gives_up() || *outgoing != Outgoing::All).then_some(FeatureLevel::NEWEST);
-        self.containers().map(ContainerSpec::needs).chain(own).max().unwrap_or_default()
+        self.containers().map(ContainerSpec::needs).max().unwrap_or_default()
     }
 
     /// Iterates over all containers in the order in which they start: init containers, sidecars, the main container.

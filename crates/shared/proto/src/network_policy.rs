@@ -53,7 +53,7 @@ pub fn allow_from_from_wire(wire: Option<v1::AllowFrom>) -> Result<Option<Vec<Al
     wire.map(|wire| field::list(wire.rules, "rules").within("allow_from")).transpose()
 }
 
-/// Converts the rules of a service. The previous release expects those with an IPv6 address in a list of their own.
+/// Converts the rules of a service. Stored directories have those with an IPv6 address in a list of their own.
 pub(crate) fn policy_to_wire(rules: &[ListedRule]) -> listed::Policy {
     let mut policy = listed::Policy::default();
     for rule in rules {

@@ -198,7 +198,7 @@ fn read_namespace(wire: v1::NamespaceDeclaration) -> Result<Declaration, String>
         annotations: wire.annotations,
         allow_from: allow_from_from_wire(wire.allow_from).map_err(text)?,
         domains: domains_from_wire(wire.domains).map_err(text)?,
-        allowance: field::optional(wire.allowance, "").map_err(text)?.unwrap_or_default(),
+        allowance: field::required(wire.allowance, "allowance").map_err(text)?,
     }))
 }
 

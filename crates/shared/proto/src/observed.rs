@@ -2,8 +2,7 @@
 
 use model::{
     Bytes, ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, LimitHits, MessageKind, Millis,
-    Observed, ObservedHooks, ObservedIpv6, Phase, Protocol, ReplicaId, ReplicaMessage, Stop, Timeline,
-    Timestamp,
+    Observed, ObservedHooks, ObservedIpv6, Protocol, ReplicaId, ReplicaMessage, Stop, Timeline, Timestamp,
 };
 
 use crate::{
@@ -30,7 +29,7 @@ table::conversions! {
         containers: list,
         message as message and message_kind: with(
             |message| message_to_wire(message.as_ref()),
-            |(text, kind)| text.map(|text| ReplicaMessage { kind: message_kind_from_wire(kind, phase), text }),
+            |(text, kind)| text.map(|text| ReplicaMessage { kind: message_kind_from_wire(kind), text }),
         ),
         listens: same,
         unchanged_volumes: each(parsed),
@@ -57,12 +56,9 @@ fn message_to_wire(message: Option<&ReplicaMessage>) -> (Option<String>, i32) {
     (message.map(|message| message.text.clone()), kind.into())
 }
 
-/// Agents below feature level 26 send no kind. Their servers took every message for an obstacle, and that of a removed
-/// attempt for its failure.
-fn message_kind_from_wire(kind: i32, phase: Phase) -> MessageKind {
-    let has_ended = matches!(phase, Phase::Failed | Phase::Removed);
-    let assumed = if has_ended { MessageKind::Failed } else { MessageKind::Waiting };
-    field::value::<v1::MessageKind, _>(kind, "message_kind").unwrap_or(assumed)
+/// An unknown kind, which an agent of the next release can send, counts as a wait.
+fn message_kind_from_wire(kind: i32) -> MessageKind {
+    field::value::<v1::MessageKind, _>(kind, "message_kind").unwrap_or(MessageKind::Waiting)
 }
 
 impl From<&(Protocol, u16)> for v1::OpenPort {
@@ -165,11 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn a_message_without_a_kind_is_an_obstacle_and_after_the_removal_a_failure() {
-        use v1::Phase::{Failed, Preparing, Removed, Running};
-        for (phase, is_failure) in [(Preparing, false), (Running, false), (Failed, true), (Removed, true)] {
+    fn a_message_of_an_unknown_kind_is_an_obstacle_but_no_failure() {
+        for phase in [v1::Phase::Preparing, v1::Phase::Removed] {
             let seen = decoded(phase, Some("no room"), v1::MessageKind::Unspecified);
-            assert_eq!((seen.obstacle(), seen.reports_failure()), (Some("no room"), is_failure), "{phase:?}");
+            assert_eq!((seen.obstacle(), seen.reports_failure()), (Some("no room"), false), "{phase:?}");
             assert_eq!(decoded(phase, None, v1::MessageKind::Unspecified).message, None);
         }
     }

@@ -26,7 +26,7 @@ table::enums! {
     Outgoing { All, NamespaceAndOutside, Namespace, None }
 }
 
-/// A new value of the enum would keep the previous command line from reading the status of the whole namespace.
+/// Logs and snapshots store the four policies as two values and a flag.
 fn policy_to_wire(policy: ImagePolicy) -> (i32, bool) {
     let known = match policy {
         ImagePolicy::Always | ImagePolicy::Never => v1::ImagePolicy::Always,
@@ -47,7 +47,7 @@ fn policy_from_wire((number, takes_last): (i32, bool)) -> Result<ImagePolicy, De
     }
 }
 
-/// A new value of the enum would keep the previous command line from reading the status of the whole namespace.
+/// Revisions store and hash `IfListening` as `OnFailure` with a flag.
 pub(crate) fn restart_to_wire(when: RestartWhen) -> (i32, bool) {
     let known = match when {
         RestartWhen::Always => v1::RestartWhen::Always,

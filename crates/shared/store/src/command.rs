@@ -125,29 +125,6 @@ impl Command {
     pub fn needs(&self) -> FeatureLevel {
         match self {
             Command::Apply(apply) => apply.spec.needs(),
-            Command::Node { change: NodeChange::RebootRecord(_), .. }
-            | Command::Undo { with_secrets: Some(_), .. } => FeatureLevel::NEWEST,
-            Command::PutRelease(release) if !release.undone_in.is_empty() => FeatureLevel::NEWEST,
-            Command::PutNamespace(put)
-                if put.allowance.previews.as_ref().is_some_and(|it| it.sleep_after.is_some())
-                    || put.allowance.logs != model::LogSettings::default()
-                    || put.allowance.grants.as_ref().is_some_and(|it| it.customer_domains) =>
-            {
-                FeatureLevel::NEWEST
-            }
-            Command::Routing { change: RoutingChange::PutBlock(_), .. } => FeatureLevel::NEWEST,
-            // Rules for people and their logins need a provider first.
-            Command::Trust(TrustChange::Oidc(crate::OidcChange::SetProvider { .. })) => FeatureLevel::NEWEST,
-            Command::Trust(TrustChange::PutAccessToken { token }) if token.roles.all().len() > 1 => {
-                FeatureLevel::NEWEST
-            }
-            Command::Progress { steps, .. }
-                if steps
-                    .iter()
-                    .any(|step| matches!(step, Step::Maintenance(Some(it)) if !it.allow_from.is_empty())) =>
-            {
-                FeatureLevel::NEWEST
-            }
             _ => FeatureLevel::PREVIOUS,
         }
     }

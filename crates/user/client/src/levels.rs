@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The feature level of this client.
-pub const OWN: u32 = model::FeatureLevel::NEWEST.0;
+pub(crate) const OWN: u32 = model::FeatureLevel::NEWEST.0;
 
 /// The extension of a request that has to pass [`check`].
 #[derive(Clone, Copy)]

@@ -20,7 +20,7 @@ pub mod deploy;
 pub mod exec_stream;
 pub mod history;
 pub mod host_loss;
-pub mod levels;
+mod levels;
 pub mod log_stream;
 pub mod namespaces;
 pub mod nodes;

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use model::{
-    FeatureLevel, ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, ServiceKey, ValueRef,
-    ValueSetKind,
+    ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, ServiceKey, ValueRef, ValueSetKind,
     rollout::{as_released, without_secrets},
 };
 use store::State;
@@ -16,9 +15,7 @@ use super::applies::running::failure;
 /// the undo takes back nothing else.
 pub(super) fn template(state: &State, key: &ServiceKey, to: RevisionNumber) -> Option<ReplicaTemplate> {
     let (earlier, running) = (state.revision(key, to)?, state.revision(key, state.service(key)?.revision)?);
-    if state.level() < FeatureLevel::NEWEST
-        || as_released(&earlier.template) == as_released(&running.template)
-    {
+    if as_released(&earlier.template) == as_released(&running.template) {
         return None;
     }
     let all = Vec::from_iter(state.revisions(key).map(Arc::as_ref));

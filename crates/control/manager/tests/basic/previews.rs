@@ -24,7 +24,7 @@ fn only_services_of_previews_are_confined() {
     for (line, namespace, expected) in [
         ("apply #2 web in=shop", "shop", Outgoing::All),
         ("apply #3 web in=pr-1", "pr-1", Outgoing::NamespaceAndOutside),
-        ("apply #4 web in=pr-1 say=2 amends=none client=previous", "pr-1", Outgoing::NamespaceAndOutside),
+        ("apply #4 web in=pr-1 say=2 amends=none", "pr-1", Outgoing::NamespaceAndOutside),
         ("apply #5 namespace:pr-1 + web in=pr-1", "pr-1", Outgoing::All),
         ("apply #6 namespace:pr-2 + web in=pr-2", "pr-2", Outgoing::All),
     ] {

@@ -54,9 +54,6 @@ const REJECTION_DELAY: Duration = Duration::from_millis(250);
 /// The timeout of the linearizable read that looks for a token that this server does not know.
 const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The last level whose programs do not state it.
-const UNSTATED_LEVEL: FeatureLevel = FeatureLevel(25);
-
 pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
     headers.get(READ_HEADER).is_some_and(|value| value == LEADER)
 }
@@ -206,11 +203,13 @@ impl State {
     }
 }
 
-/// Refuses programs before the previous release: they would silently remove the fields that they do not know.
+/// Refuses programs before the previous release: they would silently remove the fields that they do not know. The calls
+/// that servers make themselves state no level.
 fn check_program_level(headers: &HeaderMap) -> Result<(), Status> {
     let stated = headers.get(LEVEL_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let level = stated.map_or(UNSTATED_LEVEL, FeatureLevel);
-    if level < FeatureLevel::PREVIOUS {
+    if let Some(level) = stated.map(FeatureLevel)
+        && level < FeatureLevel::PREVIOUS
+    {
         return Err(Status::failed_precondition(format!(
             "this wharf has {level}, and the cluster needs at least {}; install the cluster's release here",
             FeatureLevel::PREVIOUS

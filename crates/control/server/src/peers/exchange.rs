@@ -107,7 +107,7 @@ impl Ends {
             messages.push(next);
         }
         let Ends { own: from, peer: to } = self;
-        Some(v1::PeerBatch { from, to, messages, level: FeatureLevel::NEWEST.0, hears_answers: true })
+        Some(v1::PeerBatch { from, to, messages, level: FeatureLevel::NEWEST.0 })
     }
 }
 

@@ -293,9 +293,9 @@ async fn only_administrators_of_the_cluster_with_a_recent_client_change_an_allow
     refusal(own.apply(&object("Namespace", "name: shop-1", "{}")).await);
     own.apply(&shop(&format!("{{{allowance}, allowFrom: []}}"))).await.unwrap();
 
-    let mut of_old_client: v1::ApplyRequest = declared.iter().collect();
-    of_old_client.namespaces[0].allowance = None;
-    let refused = admin.control().apply(admin.sends(of_old_client)).await.unwrap_err();
-    assert!(refused.message().contains("upgrade the command line"), "{refused}");
+    let mut incomplete: v1::ApplyRequest = declared.iter().collect();
+    incomplete.namespaces[0].allowance = None;
+    let refused = admin.control().apply(admin.sends(incomplete)).await.unwrap_err();
+    assert!(refused.message().contains("allowance"), "{refused}");
     admin.apply(&shop("{}")).await.unwrap();
 }

@@ -160,7 +160,7 @@ impl<'a> Builder<'a> {
             is_preview: listed.is_preview,
             ports: listed.ports.values().copied().collect(),
             users: self.users(listed),
-            // Beside `forwardAuth`, leaders of the previous release add a name without users.
+            // Beside `forwardAuth`, a directory that was stored before version 0.5 has a name without users.
             needs_password: basic_auth.is_some() && (forward_auth.is_none() || listed.users.is_some()),
             limit: Limit::of(key, route),
             pages: self.pages(listed),

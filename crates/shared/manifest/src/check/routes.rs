@@ -139,7 +139,7 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         request_headers,
         pass_authorization,
     } = route;
-    // Stored routes, and those of the previous command line, have the earlier default.
+    // Stored routes can have the earlier default.
     let unset = [
         RouteTimeouts::default(),
         RouteTimeouts { response: Millis::from_secs(60), ..RouteTimeouts::default() },

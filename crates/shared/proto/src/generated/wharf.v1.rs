@@ -3002,7 +3002,7 @@ pub struct Observed {
     /// Whether the replica passes the probe `primary`.
     #[prost(bool, tag = "14")]
     pub is_primary: bool,
-    /// Unspecified without a `message`, and from agents below feature level 26.
+    /// Unspecified without a `message`.
     #[prost(enumeration = "MessageKind", tag = "15")]
     pub message_kind: i32,
     /// The volumes whose content is known to be as it was when the revision first started with them.
@@ -9887,7 +9887,7 @@ pub struct NamespaceDeclaration {
     /// Absent: routes may have any host.
     #[prost(message, optional, tag = "5")]
     pub domains: ::core::option::Option<Domains>,
-    /// Absent: the client does not know the field. The request is then refused if the namespace has an allowance.
+    /// Required, so that no client removes an allowance without knowing of it.
     #[prost(message, optional, tag = "6")]
     pub allowance: ::core::option::Option<Allowance>,
 }
@@ -16164,7 +16164,7 @@ pub mod relay_frame {
         pub program: ::core::option::Option<::prost::alloc::string::String>,
         #[prost(uint32, optional, tag = "3")]
         pub pid: ::core::option::Option<u32>,
-        /// The IP address to which it is bound, as text. Empty from agents of level 25.
+        /// The IP address to which it is bound, as text.
         #[prost(string, tag = "4")]
         pub address: ::prost::alloc::string::String,
     }
@@ -18788,9 +18788,6 @@ pub struct PeerBatch {
     /// The feature level of the sender.
     #[prost(uint32, tag = "4")]
     pub level: u32,
-    /// Always true. Servers of the previous release send no answers in the stream without it.
-    #[prost(bool, tag = "5")]
-    pub hears_answers: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerMessage {

@@ -11,7 +11,7 @@ use std::{
 
 use compose::LocalFiles;
 use image_archive::digest::Hashing;
-use model::{Digest, FeatureLevel};
+use model::Digest;
 use tar::{Header, HeaderMode};
 
 use crate::cache;
@@ -103,7 +103,7 @@ fn parts(entries: &[Entry]) -> Vec<Vec<Entry>> {
 }
 
 /// Writes the files as tar archives into `folder`, each with its digest as its name. Returns the digests and sizes.
-pub fn write_parts(files: &LocalFiles, level: FeatureLevel, folder: &Path) -> io::Result<Vec<(Digest, u64)>> {
+pub fn write_parts(files: &LocalFiles, folder: &Path) -> io::Result<Vec<(Digest, u64)>> {
     let tracked = LazyCell::new(|| crate::git::tracked(&files.path));
     let write_part = |part: &Vec<Entry>| {
         let draft = folder.join("draft");
@@ -112,10 +112,7 @@ pub fn write_parts(files: &LocalFiles, level: FeatureLevel, folder: &Path) -> io
         fs::rename(draft, folder.join(digest.hex()))?;
         Ok((digest, size))
     };
-    let entries = entries(files)?;
-    // Agents of the previous release mount a folder only from one layer.
-    let parts = if level < FeatureLevel::NEWEST { vec![entries] } else { parts(&entries) };
-    parts.iter().map(write_part).collect()
+    parts(&entries(files)?).iter().map(write_part).collect()
 }
 
 /// Returns a hash of an archive without the times of its files, which differ between checkouts.
@@ -287,9 +284,7 @@ mod tests {
             let hash = |(digest, _): &(Digest, u64)| {
                 timeless_hash(File::open(folder.path().join(digest.hex())).unwrap()).unwrap()
             };
-            BTreeSet::from_iter(
-                write_parts(&files, FeatureLevel::NEWEST, folder.path()).unwrap().iter().map(hash),
-            )
+            BTreeSet::from_iter(write_parts(&files, folder.path()).unwrap().iter().map(hash))
         };
         let (first, second) = (checkout("first", 3600, "one"), checkout("second", 0, "two"));
         assert!((16..=64).contains(&first.len()), "{}", first.len());

@@ -3,7 +3,7 @@
 //! The server checks declarations when it decodes them. A scaling, an undo, or an apply that keeps the number of replicas
 //! combines valid parts, which can contradict each other.
 
-use model::{Outgoing, ReplicaTemplate, Scale, Service, ServiceDeclaration, ServiceKey, ServiceSpec};
+use model::{Scale, Service, ServiceDeclaration, ServiceKey, ServiceSpec};
 use store::State;
 
 use crate::RequestError;
@@ -57,19 +57,8 @@ pub(super) fn check_client_level(state: &State, declared: &ServiceDeclaration) -
     let Some(existing) = state.service(&declared.key).filter(|_| declared.is_copy()) else {
         return Ok(());
     };
-    // The apply confines a preview again.
-    let as_declared = |template: &ReplicaTemplate| match template.outgoing {
-        Outgoing::NamespaceAndOutside if state.preview(&declared.key.namespace).is_some() => {
-            ReplicaTemplate { outgoing: Outgoing::All, ..template.clone() }
-        }
-        _ => template.clone(),
-    };
-    let of_revision = state.target_template(existing).map(|template| as_declared(template).needs());
-    // The apply ranks the routes again.
-    let mut spec = existing.spec.to_inner();
-    spec.routes.iter_mut().for_each(|route| route.precedes_paths = false);
-    spec.template = as_declared(&spec.template).into();
-    let needs = spec.needs().max(of_revision.unwrap_or_default());
+    let of_revision = state.target_template(existing).map(|template| template.needs());
+    let needs = existing.spec.needs().max(of_revision.unwrap_or_default());
     match needs > declared.client_level {
         true => Err(RequestError::ClientTooOld { service: declared.key.clone(), needs }),
         false => Ok(()),

@@ -13,9 +13,7 @@ pub(crate) mod previews;
 pub(crate) mod running;
 mod scripts;
 
-use model::{
-    Author, FeatureLevel, ImageRef, Service, ServiceDeclaration, ServiceKey, ServiceSpec, Timestamp,
-};
+use model::{Author, ImageRef, Service, ServiceDeclaration, ServiceKey, ServiceSpec, Timestamp};
 use store::{Apply, State};
 
 use crate::{
@@ -138,9 +136,7 @@ impl<C: Codec> Manager<C> {
         if spec.template.failover.is_some() && !spec.can_fail_over() {
             spec.template.failover = None;
         }
-        if state.level() == FeatureLevel::NEWEST {
-            spec.routes = denylists::ranked(&spec.routes);
-        }
+        spec.routes = denylists::ranked(&spec.routes);
         let hash = self.hash(&spec.template);
         // The same files from another checkout are no change.
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Declaration, FeatureLevel, Name, Outgoing, Service, ServiceKey};
+use model::{Declaration, Name, Outgoing, Service, ServiceKey};
 use store::State;
 
 use crate::RequestError;
@@ -18,10 +18,7 @@ pub(crate) fn confine(state: &State, declarations: &mut [Declaration]) {
     };
     for service in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
         let template = &mut service.spec.template;
-        if state.level() == FeatureLevel::NEWEST
-            && is_preview(&service.key.namespace)
-            && !template.host_network
-        {
+        if is_preview(&service.key.namespace) && !template.host_network {
             template.outgoing = template.outgoing.max(Outgoing::NamespaceAndOutside);
         }
     }

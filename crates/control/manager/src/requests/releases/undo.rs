@@ -82,8 +82,7 @@ impl<C: Codec> Manager<C> {
             !entry.is_back_in(&part.key.namespace) && self.kept_service(&part.key).is_ok()
         };
         if entry.changes().any(remains) {
-            // An upgrade of the cluster must not prevent an undo.
-            change.commands.extend(Some(Command::PutRelease(entry)).filter(|it| it.needs() <= state.level()));
+            change.commands.push(Command::PutRelease(entry));
         } else {
             entry.undone_in.clear();
             // A user's undo keeps all data.

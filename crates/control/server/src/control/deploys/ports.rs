@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     time::Duration,
 };
 
@@ -62,7 +62,7 @@ fn numbers(port: &Port) -> impl Iterator<Item = (u16, Protocol)> {
 }
 
 fn socket_of(listener: &Listener) -> Option<(Protocol, SocketAddr)> {
-    let (port, address) = (listener.port?, listener.address.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
+    let (port, address) = (listener.port?, listener.address.parse().ok()?);
     Some((port.protocol().try_into().ok()?, SocketAddr::new(address, port.port.try_into().ok()?)))
 }
 

@@ -29,7 +29,6 @@ impl Control {
         let (may_read, binding) = (asked.visible_namespaces(), asked.binding().clone());
         let with_images = asked.image_namespaces();
         let mut request = asked.into_inner();
-        self.check_knows_allowance(&request).await?;
         let (dry_run, assumed_images) = (request.dry_run, std::mem::take(&mut request.assumed_images));
         let answer = if request.brief { Answer::Brief } else { Answer::Full };
         let intent = read_intent(&request)?;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use manager::View;
-use model::{FeatureLevel, Name, NodeId, ServiceKey};
+use model::{Name, NodeId, ServiceKey};
 use proto::{position::LogPosition, v1};
 use tonic::Status;
 
@@ -34,9 +34,6 @@ pub(super) fn select(request: &v1::LogsRequest, view: &View) -> Result<ServiceKe
         report_silent,
         ..
     } = request.clone();
-    if !search.is_empty() && view.state.level() < FeatureLevel::NEWEST {
-        return Err(invalid("the search of access logs needs the end of the cluster's upgrade"));
-    }
     let supported = v1::LogsRequest {
         namespace,
         service,

@@ -7,7 +7,7 @@ use futures_util::{
     future::join_all,
     stream::{self, BoxStream},
 };
-use model::{FeatureLevel, NodeId};
+use model::NodeId;
 use proto::v1::{self, open, relay_frame::Frame, replica_selector::Replica};
 use tonic::Status;
 
@@ -43,13 +43,15 @@ pub(super) async fn send(reader: &Reader, mut streams: Vec<Lines>) -> Result<(),
 
 /// Returns streams with the existing lines of these sources: one for each node, as far as possible.
 pub(super) fn streams(reader: &Reader, sources: Vec<Source>) -> Vec<Lines> {
-    let size =
-        if reader.views.borrow().state.level() == FeatureLevel::NEWEST { SOURCES_PER_STREAM } else { 1 };
     let mut groups = BTreeMap::<_, Vec<Source>>::new();
     for source in sources {
         groups.entry((source.node, source.is_copy, source.previous)).or_default().push(source);
     }
-    groups.values().flat_map(|group| group.chunks(size)).map(|group| of_group(reader, group)).collect()
+    groups
+        .values()
+        .flat_map(|group| group.chunks(SOURCES_PER_STREAM))
+        .map(|group| of_group(reader, group))
+        .collect()
 }
 
 fn of_group(reader: &Reader, group: &[Source]) -> Lines {

@@ -93,9 +93,6 @@ impl Run<'_> {
         let mut named = BTreeSet::from_iter(args.hosts.iter().map(String::as_str));
         named.extend(members.names().filter(|_| args.hosts.is_empty()));
         let (mut turns, mut obstacles) = (Vec::<Turn>::new(), checks::obstacles(&status));
-        if members.level < client::levels::OWN {
-            obstacles.push("an upgrade is unfinished; run `wharf cluster upgrade` first".to_owned());
-        }
         for named in named {
             if args.hosts.is_empty() && cluster.destinations(&members.named(named))?.is_empty() {
                 obstacles

@@ -10,7 +10,7 @@ use compose::LocalFiles;
 use deploy_planner::Declared;
 use futures_util::future::join_all;
 use image_archive::document::Descriptor;
-use model::{Digest, FeatureLevel, PushedName};
+use model::{Digest, PushedName};
 use proto::v1;
 use serde_json::{Value as Json, json};
 
@@ -35,12 +35,10 @@ pub async fn push_all(client: &Client, namespace: &model::Name, declared: &Decla
     let known = super::listed(&mut client.clone()).await?;
     missing.retain(|(reference, _)| known.iter().all(|image| image.reference != **reference));
     for (reference, files) in missing {
-        let level =
-            FeatureLevel(client.clone().get_version(v1::GetVersionRequest {}).await?.get_ref().level_in_use);
         let name = name_in_cluster(namespace, reference)?;
         let (store, registry) = (Store::create("wharf-files-")?, client.images());
         let send = async |earlier: &[Descriptor]| {
-            let index = tokio::task::block_in_place(|| write_image(files, level, earlier, &store));
+            let index = tokio::task::block_in_place(|| write_image(files, earlier, &store));
             push(&registry, &store, &name, index.or_cannot("pack", &files.path)?, None).await
         };
         let earlier = reusable_layers(&registry, &name).await;
@@ -65,15 +63,10 @@ async fn reusable_layers(registry: &ImageClient, name: &PushedName) -> Vec<Descr
 }
 
 /// Stores the files as an image for all platforms of nodes, and returns its index.
-fn write_image(
-    files: &LocalFiles,
-    level: FeatureLevel,
-    earlier: &[Descriptor],
-    store: &Store,
-) -> io::Result<Vec<u8>> {
+fn write_image(files: &LocalFiles, earlier: &[Descriptor], store: &Store) -> io::Result<Vec<u8>> {
     let media_type = |kind: &str| format!("application/vnd.oci.image.{kind}");
     let mut layers = Vec::new();
-    for (digest, size) in file_archive::write_parts(files, level, store.path())? {
+    for (digest, size) in file_archive::write_parts(files, store.path())? {
         let content = file_archive::timeless_hash(File::open(store.path().join(digest.hex()))?)?;
         let annotations = BTreeMap::from([(CONTENT.to_owned(), content)]);
         let own =
