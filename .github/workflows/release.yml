@@ -1,4 +1,4 @@
-# Publishes a release for each tag such as v0.5.0. `deploy/release` runs the same scripts on one machine.
+# Publishes a release for each tag such as v0.6.0. `deploy/release` runs the same scripts on one machine.
 #
 # All programs contain the checksums of those for hosts, so these are built first. That order, and the packages with their
 # systemd units, are the reasons against a generator such as `dist`.

@@ -66,15 +66,28 @@ const _: () = assert!(
     "delete all gates that use this constant, and then name it after the new level"
 );
 
+/// Names the version, which users know. Version 0.5 had several levels, and builds before it had no version of their own.
 impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "level {}", self.0)
+        match self.0 {
+            level @ ..26 => write!(f, "level {level}"),
+            26 => f.write_str("version 0.5 (level 26)"),
+            27 => f.write_str("version 0.6"),
+            _ => f.write_str("a version after 0.6"),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_newest_level_is_named_after_the_version_of_the_program() {
+        let version = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+        assert_eq!(FeatureLevel::NEWEST.to_string(), format!("version {version}"));
+        assert_eq!(FeatureLevel::NEWEST.next().to_string(), format!("a version after {version}"));
+    }
 
     #[test]
     fn only_the_level_in_use_and_the_next_take_part() {

@@ -3,6 +3,7 @@
 //! A connection asks its server before each change, until the cluster uses the level of this client: before that, an
 //! older server can become the leader. Reads are not checked. Start at [`check`].
 
+use model::FeatureLevel;
 use proto::{
     reason::refuse,
     v1::{self, Reason, control_client::ControlClient},
@@ -15,7 +16,7 @@ use crate::{
 };
 
 /// The feature level of this client.
-pub(crate) const OWN: u32 = model::FeatureLevel::NEWEST.0;
+pub(crate) const OWN: u32 = FeatureLevel::NEWEST.0;
 
 /// The extension of a request that has to pass [`check`].
 #[derive(Clone, Copy)]
@@ -49,8 +50,10 @@ pub(crate) async fn check(
         };
     if level < OWN {
         return Err(Status::failed_precondition(format!(
-            "the server or its leader has feature level {level}, and changes by this program need level {OWN}; run \
-             `wharf cluster upgrade` to its end, or use the command line of the cluster's release"
+            "the server or its leader has {}, and changes by this program need {}; run `wharf cluster upgrade` to its \
+             end, or use the command line of the cluster's release",
+            FeatureLevel(level),
+            FeatureLevel(OWN)
         )));
     }
     *uses_own_level = level_in_use >= OWN;

@@ -35,10 +35,10 @@ pub struct Examined<'a> {
 
 /// Returns the reasons why no host may be upgraded. An upgrade needs all members.
 pub fn obstacles(hosts: &[Examined<'_>], members: &Members) -> Vec<String> {
-    let (in_use, own) = (members.level, FeatureLevel::NEWEST.0);
+    let (in_use, own) = (FeatureLevel(members.level), FeatureLevel::NEWEST);
     if in_use > own {
         return vec![format!(
-            "the cluster uses feature level {in_use}, and this command line has level {own}; update wharf on this machine"
+            "the cluster uses {in_use}, and this command line has {own}; update wharf on this machine"
         )];
     }
     let is_missing = |id| {
@@ -62,7 +62,7 @@ pub fn obstacles(hosts: &[Examined<'_>], members: &Members) -> Vec<String> {
     }));
     for Examined { destination, facts, installed_level } in hosts {
         // The upgrade is the repair of a host that the cluster refuses.
-        let is_refused = installed_level.is_some_and(|level| level < in_use);
+        let is_refused = installed_level.is_some_and(|level| level < in_use.0);
         let obstacle = match members.fault_of(facts) {
             _ if members.name_of(facts).is_none() => "it is not a host of this cluster".to_owned(),
             _ if facts.level < members.level => {
@@ -85,27 +85,25 @@ pub fn obstacles(hosts: &[Examined<'_>], members: &Members) -> Vec<String> {
 fn skipped_levels(hosts: &[Examined<'_>], members: &Members) -> Vec<String> {
     // `--from` can name a program of a later release than this one.
     let before_new = hosts.iter().map(|host| host.facts.level.saturating_sub(1));
-    let needed = before_new.fold(FeatureLevel::PREVIOUS.0, u32::max);
+    let needed = FeatureLevel(before_new.fold(FeatureLevel::PREVIOUS.0, u32::max));
+    let in_use = FeatureLevel(members.level);
     let mut all = Vec::new();
-    if members.level < needed {
-        all.push(format!(
-            "the cluster uses feature level {}, and this command needs level {needed}",
-            members.level
-        ));
+    if in_use < needed {
+        all.push(format!("the cluster uses {in_use}, and this command needs {needed}"));
     }
     for host in hosts.iter().filter(|host| members.name_of(host.facts).is_some()) {
-        let found = match host.installed_level {
+        let found = match host.installed_level.map(FeatureLevel) {
             Some(level) if level >= needed => continue,
-            Some(level) => format!("has feature level {level}"),
+            Some(level) => format!("has {level}"),
             // An interrupted upgrade has checked the host, and may have left a broken program there.
             None if host.facts.upgraded_at.is_some() => continue,
-            None => "is broken, or too old to tell its feature level".to_owned(),
+            None => "is broken, or too old to tell its version".to_owned(),
         };
-        all.push(format!("{}: its program {found}, and this command needs level {needed}", host.destination));
+        all.push(format!("{}: its program {found}, and this command needs {needed}", host.destination));
     }
     if !all.is_empty() {
         all.push(format!(
-            "upgrade to the release with level {needed} first; or make a backup with the old program, stop all servers, \
+            "upgrade to {needed} first; or make a backup with the old program, stop all servers, \
              replace the program on all hosts, restart the agents, and start the servers"
         ));
     }

@@ -568,7 +568,8 @@ fn upgrade(older: &BTreeSet<String>, away: &BTreeSet<String>) -> String {
     let bring_back = format!("bring back {}, which cannot be reached, or remove it", first_few(away, 10));
     match (older.is_empty(), away.is_empty()) {
         (true, true) => {
-            "the level rises in a moment, or when `wharf cluster upgrade` has finished; try again".to_owned()
+            "it begins to use that in a moment, or when `wharf cluster upgrade` has finished; try again"
+                .to_owned()
         }
         (false, true) => upgrade,
         (true, false) => bring_back,

@@ -140,8 +140,12 @@ impl Cluster {
         }
         if self.is_mixed {
             let known: Vec<String> =
-                view.levels.iter().map(|(id, level)| format!("{} {level}", id.0)).collect();
-            self.printer.say(format!("{} is in use; known: {}", view.state.level(), known.join(", ")));
+                view.levels.iter().map(|(id, level)| format!("{} level {}", id.0, level.0)).collect();
+            self.printer.say(format!(
+                "level {} is in use; known: {}",
+                view.state.level().0,
+                known.join(", ")
+            ));
         }
     }
 

@@ -168,7 +168,7 @@ impl Printer {
             Command::SetReplicaRange { range, .. } => format!("subnets are of {}", range.range()),
             Command::PutMember { member } => format!("member {} {:?}", member.name, member.part),
             Command::Trust(change) => format!("{change:?}"),
-            Command::Raise { to } => format!("{to} is in use"),
+            Command::Raise { to } => format!("level {} is in use", to.0),
             Command::NameImages { names } => format!("image names: {}", join(names.iter().map(image_name))),
             Command::PushImage(change) => format!("{change:?}"),
             Command::PutValueSet(put) => format!("put {}", put.key),

@@ -141,7 +141,11 @@ async fn an_older_server_gets_reads_and_no_changes_until_its_upgrade() {
 
     let dry_run = v1::ApplyRequest { dry_run: true, ..Default::default() };
     let refusal = crate::Error::from(fixture.client.apply(dry_run).await.unwrap_err()).message;
-    let levels = format!("level {}, and changes by this program need level {OWN_LEVEL}", OWN_LEVEL - 1);
+    let levels = format!(
+        "{}, and changes by this program need {}",
+        model::FeatureLevel::PREVIOUS,
+        model::FeatureLevel::NEWEST
+    );
     assert!(refusal.contains(&levels) && refusal.contains("`wharf cluster upgrade`"), "{refusal}");
     let streamed = fixture.client.load_image(stream::empty()).await.unwrap_err();
     assert_eq!(streamed.message(), refusal);

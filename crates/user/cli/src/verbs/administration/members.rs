@@ -30,7 +30,10 @@ pub(crate) fn status(seen: &v1::GetClusterResponse) -> String {
     let (voters, level) =
         (voters(&view), level(&view, view.leader.as_deref().filter(|_| seen.leader != seen.server)));
     let members = Table::new(&HEADINGS, view.members.iter().map(row).collect());
-    format!("cluster  {cluster}\nleader   {leader}\nvoters   {voters}\nlevel    {level}\n\n{members}")
+    let version = model::FeatureLevel(view.level);
+    format!(
+        "cluster  {cluster}\nleader   {leader}\nvoters   {voters}\nlevel    {level}\nuses     {version}\n\n{members}"
+    )
 }
 
 fn voters(cluster: &Cluster) -> String {
@@ -119,7 +122,7 @@ mod tests {
             "{text}"
         );
         let rows: Vec<Vec<&str>> =
-            text.lines().skip(5).map(|line| line.split_whitespace().collect()).collect();
+            text.lines().skip(6).map(|line| line.split_whitespace().collect()).collect();
         let expected = ["NAME", "ID", "ADDRESS", "ROLE", "LEADER", "LEVEL", "WAITING", "ON"];
         assert_eq!(rows[0], expected);
         assert_eq!(

@@ -15,7 +15,7 @@ use host_planner::{
     steps::{Daemon, Step},
     upgrade::{Examined, is_older, obstacles, rank},
 };
-use model::{ClusterId, Desired, Subject};
+use model::{ClusterId, Desired, FeatureLevel, Subject};
 
 use super::{
     approve, as_cause,
@@ -205,7 +205,7 @@ async fn upgrade(cluster: &Cluster, host: &mut Remote, members: &Members) -> Res
     // Servers that were upgraded by hand do not hold the level, and would refuse the previous binary now.
     if cluster.members().await.is_ok_and(|now| now.level > members.level) {
         let message = format!(
-            "{name} did not become healthy, and keeps the new binary, because the feature level has risen"
+            "{name} did not become healthy, and keeps the new binary, because the cluster already uses its version"
         );
         return Err(Failure::new(message).because(as_cause(&fault)));
     }
@@ -253,14 +253,14 @@ async fn finish(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
         }
         host.execute(Step::DeleteUploads).await?;
     }
-    let level = hosts.iter().map(|host| host.facts.level).min().unwrap_or_default();
+    let level = hosts.iter().map(|host| FeatureLevel(host.facts.level)).min().unwrap_or_default();
     let stays_lower = async |now: &Members| {
-        let in_use = now.level;
+        let in_use = FeatureLevel(now.level);
         Ok((in_use < level).then(|| {
-            format!("the cluster stays at feature level {in_use}: not all servers and agents have reported level {level}")
+            format!("the cluster stays at {in_use}: not all servers and agents have reported {level}")
         }))
     };
     cluster.wait(Duration::ZERO, stays_lower).await?;
-    say(format_args!("all hosts are upgraded and healthy, at feature level {level}"));
+    say(format_args!("all hosts are upgraded and healthy, at {level}"));
     Ok(())
 }
