@@ -27,7 +27,8 @@ const SERVICES: &str = "
     environment: [VERSION]
     volumes: ['slow:/data']
     healthcheck: {test: cat /started, interval: 2s}
-volumes: {named: , slow: }";
+volumes: {named: , slow: }
+x-wharf: {folders: cluster}";
 const WITH_DATA: [&str; 4] = ["folder", "named", "image", "slow"];
 const PORTS: [u16; 2] = [8080, 8081];
 
@@ -41,7 +42,8 @@ fn project_restarts_nothing_and_the_previous_command_line_still_deploys() {
         "
   web: {<<: *brief, environment: [VERSION], user: '70', volumes: ['./site:/www', './large:/large:ro'],
     x-wharf: {routes: [{host: www.shop.test, redirect: 'https://shop.test', tls: none}]}}
-  db: {<<: *brief, image: 'db:1', volumes: ['./site/index.html:/page:ro']}",
+  db: {<<: *brief, image: 'db:1', volumes: ['./site/index.html:/page:ro']}
+x-wharf: {folders: cluster}",
     );
     shop.ok(
         "mkdir site large; echo 1 | tee site/index.html site/.DS_Store; head -c 2M /dev/zero >large/video
