@@ -2,7 +2,7 @@
 //!
 //! A transfer begins with `Copying`: its node copies the data while the replica runs. Once only recent changes are
 //! missing, the leader changes the phase to `Switching`. Then the orchestrator prepares a successor and stops the replica
-//! (`orchestrator::eviction`), or all replicas of a group (`orchestrator::rollout::shared_volumes`).
+//! (`orchestrator::steps::eviction`), or all replicas of a group (`orchestrator::steps::shared_volumes`).
 //! When all replicas have ended, the node copies the last changes, the transfer ends, and the
 //! successor starts. If anything fails before that, the service continues with the copies that it has.
 

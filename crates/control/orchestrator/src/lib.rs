@@ -18,62 +18,58 @@
 //!   separately. The share of the new revision rises only when that share of the slots has it available.
 //! - A converged service has an empty plan.
 //!
-//! Start reading at [`reconcile`], then `draft` (the plan in progress). The other folders add steps to it: `slots` keeps
-//! the wanted replicas running, `rollout` replaces outdated ones, `startup` waits for other services, `failure` decides
-//! when a revision has failed, and `eviction` handles replicas that must leave their node. `runs` plans jobs, `preDeploy`
-//! and `wharf run`; their replicas are in no slot of the service. `counts` and `waiting` explain the result to users.
+//! Start reading at [`reconcile`]. The folders are layers, and each imports only those before it in this list:
+//! - `facts`: describes a service, its replicas, its revisions, its traffic, and the services that it waits for.
+//! - `judge`: decides whether a rollout has failed, or is still in doubt.
+//! - `steps`: creates, starts and stops replicas, and carries out the verdict.
+//! - `explain`: tells users what the service waits for.
 
-mod draft;
-mod slots;
+mod facts;
 
-mod rollout;
-mod startup;
+mod judge;
 
-mod failure;
+mod steps;
 
-mod eviction;
-mod runs;
+mod explain;
 
-mod counts;
-mod waiting;
+use model::{IdSource, ServiceKey, Timestamp, WaitingOn};
+use store::{Observations, State};
 
-use model::{IdSource, ServiceKey, Timestamp, TrialRequest, WaitingOn};
-use store::{Observations, State, Step};
+use crate::{
+    explain::{group, hold, waiting},
+    facts::{
+        Draft, Outlook,
+        others::{self, visitors},
+        revisions::ends_group,
+        trial,
+    },
+    judge::{error_rates, watch},
+    steps::{
+        enforce,
+        eviction::{self, clearing, moves},
+        late_writes, refusals, rollout, runs, shared_volumes,
+        slots::{delete, global, halts, scale, scripts, unhealthy},
+        stages,
+    },
+};
 
-pub use counts::{Counts, counts};
-use draft::Draft;
-pub use draft::{
+pub use explain::counts::{Counts, counts};
+pub use facts::{
     RolloutLimits,
+    others::{
+        migrations::awaited_migrations,
+        visitors::{continues_release, has_not_replaced, holder},
+    },
+    revisions::rollback_target,
+    trial::{Next as TrialStep, of_new_service as first_trial},
     wanted::{Wanted, wanted},
 };
-use eviction::{clearing, moves};
-use failure::{error_rates, refusals, trial, watch};
-pub use failure::{
-    rollback_target,
-    trial::{Next as TrialStep, of_new_service as first_trial},
+pub use steps::{
+    Plan,
+    enforce::abort,
+    runs::schedule::{SchedulePlan, plan_schedule},
+    slots::vacancy::REPLACE_FAILED_AFTER,
 };
-use rollout::{shared_volumes, stages, visitors};
-pub use rollout::{
-    stages::abort,
-    visitors::{continues_release, has_not_replaced, holder},
-};
-pub use runs::schedule::{SchedulePlan, plan_schedule};
-pub use slots::scale::REPLACE_FAILED_AFTER;
-use slots::{delete, global, halts, members, scale, scripts, unhealthy};
-pub use startup::migrations::awaited_migrations;
-use waiting::Outlook;
-
-/// The steps to commit now, and the reasons why the service has not converged after them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    pub steps: Vec<Step>,
-    /// The caller adds [`WaitingOn::Placement`] from the scheduler's decisions, for replicas without a target.
-    pub waiting_on: Vec<WaitingOn>,
-    /// The earliest time at which the plan may change without an event; always later than now.
-    pub wake_at: Option<Timestamp>,
-    /// A request for the node of its replica. The caller records it in [`Observations::trials`].
-    pub trial: Option<TrialRequest>,
-}
 
 /// Plans all steps that `service` may take now.
 pub fn reconcile(
@@ -88,17 +84,17 @@ pub fn reconcile(
     if !clearing.steps.is_empty() {
         return clearing;
     }
-    if let Some(held) = failure::late_writes::hold(store::ReportedCopies { state, observed }, service) {
+    if let Some(held) = late_writes::hold(store::ReportedCopies { state, observed }, service) {
         return held;
     }
     let mut draft = Draft::new(state, observed, service, now);
-    let dependencies = startup::dependencies(&draft);
+    let dependencies = others::dependencies(&draft);
     draft.dependencies = dependencies.clone();
     draft.held = visitors::held(&draft);
     draft.forget_removed();
     let outlook = if service.deleting_since.is_some() {
         let waiting_on = Vec::from_iter(delete::delete(&mut draft));
-        Outlook::of(&draft).and(Outlook { waiting_on, wake_at: clearing.wake_at })
+        waiting::outlook(&draft).and(Outlook { waiting_on, wake_at: clearing.wake_at })
     } else {
         scale::stop_surplus(&mut draft);
         scripts::plan(&mut draft);
@@ -111,7 +107,7 @@ pub fn reconcile(
             .or_else(|| stages::plan(&mut draft, ids))
             .unwrap_or_else(|| roll_out(&mut draft, ids))
             .and(pulls)
-            .and(visitors::outlook(&draft))
+            .and(hold::outlook(&draft))
     };
     let runs = runs::plan(state, observed, service, &dependencies, ids, now);
     let Outlook { waiting_on, wake_at } =
@@ -131,8 +127,8 @@ pub fn reconcile(
 /// Plans a service whose rollout is in no stage.
 fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
     rollout::record_progress(draft);
-    failure::enforce(draft, failure::judge(draft));
-    if draft.target != draft.service.revision && members::ends_group(draft, draft.target) {
+    enforce::enforce(draft, judge::judge(draft));
+    if draft.target != draft.service.revision && ends_group(draft, draft.target) {
         // This rollback changes the number of replicas, so the next plan continues.
         return Outlook::default();
     }
@@ -148,6 +144,6 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
         .or_else(|| watch::outlook(draft))
         .unwrap_or_default()
         .and(repair)
-        .and(Outlook::of(draft))
-        .and(members::outlook(draft))
+        .and(waiting::outlook(draft))
+        .and(group::outlook(draft))
 }
