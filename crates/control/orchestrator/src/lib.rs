@@ -36,7 +36,7 @@ use model::{IdSource, ServiceKey, Timestamp, WaitingOn};
 use store::{Observations, State};
 
 use crate::{
-    explain::{group, hold, waiting},
+    explain::{group, hold, stage, waiting},
     facts::{
         Draft, Outlook,
         others::{self, visitors},
@@ -103,11 +103,14 @@ pub fn reconcile(
         moves::cancel_failed(&mut draft);
         eviction::stop_overdue(&mut draft);
         let pulls = Outlook { waiting_on: Vec::new(), wake_at: refusals::stop_without_image(&mut draft) };
-        shared_volumes::plan_switch(&mut draft, ids)
-            .or_else(|| stages::plan(&mut draft, ids))
-            .unwrap_or_else(|| roll_out(&mut draft, ids))
-            .and(pulls)
-            .and(hold::outlook(&draft))
+        let own = if let Some(switch) = shared_volumes::plan_switch(&mut draft, ids) {
+            waiting::outlook(&draft).and(switch)
+        } else if let Some(tracks) = stages::plan(&mut draft, ids) {
+            stage::outlook(&draft, &tracks)
+        } else {
+            roll_out(&mut draft, ids)
+        };
+        own.and(pulls).and(hold::outlook(&draft))
     };
     let runs = runs::plan(state, observed, service, &dependencies, ids, now);
     let Outlook { waiting_on, wake_at } =

@@ -1,16 +1,28 @@
 //! Describes a stage to users: the shares of the traffic, the error rates, and what happens next.
 
-use model::{RolloutPhase, Stage, StageProgress, Strategy};
+use model::{RolloutPhase, Stage, StageProgress, Strategy, WaitingOn};
 use store::Comparison;
 
 use crate::{
-    facts::Draft,
+    explain::waiting,
+    facts::{Draft, Outlook},
     judge::pause,
-    steps::stages::{future_baseline, new_slots},
+    steps::stages::{Tracks, future_baseline, new_slots},
 };
 
+pub(crate) fn outlook(draft: &Draft<'_>, tracks: &Tracks<'_>) -> Outlook {
+    let Tracks { stage, progress, old, new } = tracks;
+    let state = describe(draft, *stage, *progress, new.available_at_target());
+    let pause_end = progress.since.and_then(|since| pause::end(draft, *stage, since));
+    let own = Outlook {
+        waiting_on: vec![WaitingOn::Stage { state }],
+        wake_at: pause_end.filter(|end| *end > draft.now),
+    };
+    own.and(waiting::outlook(new)).and(old.as_ref().map(waiting::outlook).unwrap_or_default())
+}
+
 /// `available` is the number of slots with an available replica of the target.
-pub(crate) fn stage(draft: &Draft<'_>, stage: Stage, progress: StageProgress, available: u32) -> String {
+fn describe(draft: &Draft<'_>, stage: Stage, progress: StageProgress, available: u32) -> String {
     let (key, new, old) = (&draft.service.key, draft.target, progress.baseline);
     let name = match &draft.service.spec.update.strategy {
         Strategy::Canary(steps) => format!("step {} of {}", progress.position.number(), steps.len()),

@@ -55,6 +55,7 @@ pub(crate) enum Held {
     Until(Timestamp),
 }
 
+#[derive(Clone)]
 pub(crate) struct Draft<'a> {
     pub(crate) state: &'a State,
     pub(crate) observations: &'a Observations,

@@ -16,7 +16,6 @@ use model::{
 use store::ReportedCopies;
 
 use crate::{
-    explain::waiting,
     facts::{
         Draft, Eviction, Outlook, SlotReplica,
         others::{is_held_back, relations::depends_on},
@@ -56,7 +55,7 @@ pub(crate) fn plan_switch(draft: &mut Draft<'_>, ids: &mut IdSource) -> Option<O
         }
     }
     rollout::record_progress(draft);
-    Some(waiting::outlook(draft).and(Outlook { waiting_on: Vec::new(), wake_at }))
+    Some(Outlook { waiting_on: Vec::new(), wake_at })
 }
 
 /// Returns the time until which the service keeps running at most, if a service in the same transfer depends on it and

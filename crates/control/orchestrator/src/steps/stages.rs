@@ -9,18 +9,25 @@
 
 use model::{
     Baseline, Desired, IdSource, RevisionNumber, RolloutPhase, Stage, StagePosition, StageProgress,
-    StopReason, Timestamp, WaitingOn,
+    StopReason,
 };
 
 use crate::{
-    explain::{stage, waiting},
-    facts::{Draft, Held, Outlook, SlotReplica, Track, others::is_held_back, revisions::rollback_target},
+    facts::{Draft, Held, SlotReplica, Track, others::is_held_back, revisions::rollback_target},
     judge::{self, pause},
     steps::{enforce, rollout, slots::scale},
 };
 
+/// A stage, and the draft of each of its tracks after their steps.
+pub(crate) struct Tracks<'a> {
+    pub(crate) stage: Stage,
+    pub(crate) progress: StageProgress,
+    pub(crate) old: Option<Draft<'a>>,
+    pub(crate) new: Draft<'a>,
+}
+
 /// Plans a rollout that is in a stage. Returns `None` if it is in none after these steps, so that the usual rules apply.
-pub(crate) fn plan(draft: &mut Draft<'_>, ids: &mut IdSource) -> Option<Outlook> {
+pub(crate) fn plan<'a>(draft: &mut Draft<'a>, ids: &mut IdSource) -> Option<Tracks<'a>> {
     draft.rollout.stage?;
     while let Some((stage, _)) = draft.stage() {
         stop_unused(draft, |baseline| baseline.is_ready());
@@ -140,7 +147,12 @@ fn leave(draft: &mut Draft<'_>) {
 }
 
 /// Gives both tracks their replicas.
-fn fill_tracks(draft: &mut Draft<'_>, stage: Stage, progress: StageProgress, ids: &mut IdSource) -> Outlook {
+fn fill_tracks<'a>(
+    draft: &mut Draft<'a>,
+    stage: Stage,
+    progress: StageProgress,
+    ids: &mut IdSource,
+) -> Tracks<'a> {
     // These count on the resources of predecessors, which stay now. A track would create those again that await data.
     let awaits_data = |new: &SlotReplica<'_>| {
         let is_leaving = |old: &SlotReplica<'_>| {
@@ -162,21 +174,15 @@ fn fill_tracks(draft: &mut Draft<'_>, stage: Stage, progress: StageProgress, ids
     let old = old_track.map(|track| {
         draft.within(track, |old| {
             rollout::replace(old, ids);
-            waiting::outlook(old)
+            old.clone()
         })
     });
-    let (new, available) = draft.within(new_track(draft, stage), |new| {
+    let new = draft.within(new_track(draft, stage), |new| {
         scale::stop_surplus(new);
         if has_baseline && !is_held_back(new) {
             rollout::replace(new, ids);
         }
-        (waiting::outlook(new), new.available_at_target())
+        new.clone()
     });
-    let state = stage::stage(draft, stage, progress, available);
-    let pause_end: Option<Timestamp> = progress.since.and_then(|since| pause::end(draft, stage, since));
-    let own = Outlook {
-        waiting_on: vec![WaitingOn::Stage { state }],
-        wake_at: pause_end.filter(|end| *end > draft.now),
-    };
-    own.and(new).and(old.unwrap_or_default())
+    Tracks { stage, progress, old, new }
 }
