@@ -38,14 +38,14 @@ use store::{Observations, State};
 use crate::{
     explain::{group, hold, stage, waiting},
     facts::{
-        Draft, Outlook,
+        Facts, Outlook,
         others::{self, visitors},
         revisions::ends_group,
         trial,
     },
     judge::{error_rates, watch},
     steps::{
-        enforce,
+        Draft, enforce,
         eviction::{self, clearing, moves},
         late_writes, refusals, rollout, runs, shared_volumes,
         slots::{delete, global, halts, scale, scripts, unhealthy},
@@ -87,10 +87,11 @@ pub fn reconcile(
     if let Some(held) = late_writes::hold(store::ReportedCopies { state, observed }, service) {
         return held;
     }
-    let mut draft = Draft::new(state, observed, service, now);
-    let dependencies = others::dependencies(&draft);
-    draft.dependencies = dependencies.clone();
-    draft.held = visitors::held(&draft);
+    let mut facts = Facts::new(state, observed, service, now);
+    let dependencies = others::dependencies(&facts);
+    facts.dependencies = dependencies.clone();
+    facts.held = visitors::held(&facts);
+    let mut draft = Draft::new(facts);
     draft.forget_removed();
     let outlook = if service.deleting_since.is_some() {
         let waiting_on = Vec::from_iter(delete::delete(&mut draft));

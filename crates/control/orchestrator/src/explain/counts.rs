@@ -3,7 +3,7 @@
 use model::{ScriptState, ServiceKey, Timestamp};
 use store::{Observations, State};
 
-use crate::facts::{Draft, wanted::LeftOut};
+use crate::facts::{Facts, wanted::LeftOut};
 
 /// Counts of wanted slots; each is at most `wanted`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,24 +23,24 @@ pub struct Counts {
 
 pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now: Timestamp) -> Counts {
     let Some(service) = state.service(service) else { return Counts::default() };
-    let draft = Draft::new(state, observed, service, now);
-    let lagging = draft.wanted.left_out.iter().filter(|(slot, (_, reason))| match reason {
+    let facts = Facts::new(state, observed, service, now);
+    let lagging = facts.wanted.left_out.iter().filter(|(slot, (_, reason))| match reason {
         LeftOut::Unfit(_) => true,
-        LeftOut::Cordoned => draft.slot(**slot).iter().any(|replica| replica.is_kept()),
+        LeftOut::Cordoned => facts.slot(**slot).iter().any(|replica| replica.is_kept()),
         LeftOut::Down | LeftOut::Draining => false,
     });
     let mut counts = Counts::default();
-    for slot in draft.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
-        let replicas = draft.slot(slot);
+    for slot in facts.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
+        let replicas = facts.slot(slot);
         counts.wanted += 1;
         counts.finished +=
-            u32::from(service.halt().is_some() || draft.spent.get(&slot) == Some(&ScriptState::Succeeded));
+            u32::from(service.halt().is_some() || facts.spent.get(&slot) == Some(&ScriptState::Succeeded));
         counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready() && !replica.has_ended()));
         counts.available += u32::from(replicas.iter().any(|replica| {
-            draft.is_available(replica) && !replica.observed.is_some_and(|seen| seen.instruction.halts())
+            facts.is_available(replica) && !replica.observed.is_some_and(|seen| seen.instruction.halts())
         }));
-        let is_current = replicas.iter().any(|replica| draft.is_kept_at_target(replica));
-        counts.up_to_date += u32::from(is_current && draft.wanted.contains(slot));
+        let is_current = replicas.iter().any(|replica| facts.is_kept_at_target(replica));
+        counts.up_to_date += u32::from(is_current && facts.wanted.contains(slot));
     }
     counts
 }

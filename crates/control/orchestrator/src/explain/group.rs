@@ -3,8 +3,11 @@
 use model::WaitingOn;
 
 use crate::{
-    facts::{Draft, Outlook, SlotReplica},
-    steps::slots::members::{self, Obstacle},
+    facts::{Outlook, SlotReplica},
+    steps::{
+        Draft,
+        slots::members::{self, Obstacle},
+    },
 };
 
 /// Explains why the first of the members that have to stop still runs, and returns when that can change by itself.

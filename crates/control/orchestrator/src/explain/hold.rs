@@ -2,7 +2,10 @@
 
 use model::WaitingOn;
 
-use crate::facts::{Draft, Held, Outlook, others::visitors};
+use crate::{
+    facts::{Held, Outlook, others::visitors},
+    steps::Draft,
+};
 
 pub(crate) fn outlook(draft: &Draft<'_>) -> Outlook {
     // Until then, its own replicas explain the wait.

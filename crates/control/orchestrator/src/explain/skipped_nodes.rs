@@ -3,11 +3,8 @@
 use model::{Mode, Slot, Unplaceable, WaitingOn};
 
 use crate::{
-    facts::{
-        Draft,
-        wanted::{LeftOut, lacks_room},
-    },
-    steps::slots::global,
+    facts::wanted::{LeftOut, lacks_room},
+    steps::{Draft, slots::global},
 };
 
 /// Names the nodes that are left out, and explains why no node can take a replica if that is so.

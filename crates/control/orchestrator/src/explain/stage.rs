@@ -5,9 +5,12 @@ use store::Comparison;
 
 use crate::{
     explain::waiting,
-    facts::{Draft, Outlook},
+    facts::Outlook,
     judge::pause,
-    steps::stages::{Tracks, future_baseline, new_slots},
+    steps::{
+        Draft,
+        stages::{Tracks, future_baseline, new_slots},
+    },
 };
 
 pub(crate) fn outlook(draft: &Draft<'_>, tracks: &Tracks<'_>) -> Outlook {

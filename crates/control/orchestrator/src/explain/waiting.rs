@@ -6,12 +6,13 @@ use store::ReportedCopies;
 use crate::{
     explain::{hold, skipped_nodes},
     facts::{
-        Awaited, Dependencies, Draft, Eviction, Outlook, SlotReplica,
+        Awaited, Dependencies, Eviction, Outlook, SlotReplica,
         others::{early_start, is_held_back},
         replica::healthy_due,
     },
     judge::{failure, watch},
     steps::{
+        Draft,
         eviction::moves,
         rollout::silent_too_long_from,
         slots::{failback, halts, holding, scale::replaced_from, vacancy::REPLACE_FAILED_AFTER},

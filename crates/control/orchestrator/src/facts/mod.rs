@@ -21,5 +21,5 @@ mod outlook;
 pub(crate) use eviction::{Awaited, Eviction};
 pub use limits::RolloutLimits;
 pub(crate) use outlook::Outlook;
-pub(crate) use service::{Dependencies, Draft, Held, Track};
+pub(crate) use service::{Dependencies, Facts, Held};
 pub(crate) use slot_replica::{SlotReplica, needs_other_node};

@@ -3,7 +3,7 @@
 use model::{ContainerObserved, ContainerState, ExitCause, Millis, Observed, Phase, Slot, Timestamp};
 
 use crate::facts::{
-    Draft, SlotReplica,
+    Facts, SlotReplica,
     revisions::{ends_group, rollback_target},
 };
 
@@ -12,28 +12,28 @@ pub(crate) const REPORT_DELAY: Millis = Millis::from_secs(1);
 
 /// Whether the rollout created the replica. Older ones are ignored, including those that seem to be created in the
 /// future because the cluster's time was set back.
-pub(crate) fn is_new(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
-    (draft.rollout.started_at..=draft.now).contains(&replica.created_at)
+pub(crate) fn is_new(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
+    (facts.rollout.started_at..=facts.now).contains(&replica.created_at)
 }
 
 /// Returns the start time and the deadline of a started replica that is not ready and was never available.
 ///
 /// `None` on a silent node, where the replica may have become ready without a report.
-pub(crate) fn healthy_due(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<(Timestamp, Timestamp)> {
+pub(crate) fn healthy_due(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<(Timestamp, Timestamp)> {
     let seen = replica.observed?;
-    let min_ready = draft.service.spec.update.min_ready;
-    let is_settled = seen.ready_since.is_some() || seen.was_ever_ready_for(min_ready, draft.now);
+    let min_ready = facts.service.spec.update.min_ready;
+    let is_settled = seen.ready_since.is_some() || seen.was_ever_ready_for(min_ready, facts.now);
     if seen.phase != Phase::Running || is_settled && replica.closed_port.is_none() || replica.is_node_silent {
         return None;
     }
     let started = seen.timeline.started?;
-    Some((started, started + draft.service.spec.update.healthy_deadline))
+    Some((started, started + facts.service.spec.update.healthy_deadline))
 }
 
 /// Whether a member waits for a single replica to found the group, so that it has no data of its own yet.
-pub(crate) fn awaits_founder(draft: &Draft<'_>, member: &SlotReplica<'_>) -> bool {
-    let earlier = || rollback_target(draft.state, draft.service, draft.target);
-    member.slot != Slot::FIRST && earlier().is_some_and(|revision| ends_group(draft, revision))
+pub(crate) fn awaits_founder(facts: &Facts<'_>, member: &SlotReplica<'_>) -> bool {
+    let earlier = || rollback_target(facts.state, facts.service, facts.target);
+    member.slot != Slot::FIRST && earlier().is_some_and(|revision| ends_group(facts, revision))
 }
 
 /// Returns the first container that ended at least twice.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, Service, Slot};
 use store::State;
 
-use crate::facts::Draft;
+use crate::facts::Facts;
 
 /// Returns the revision to roll back to: the baseline of a stage, the previous one if it was stable, or else the last
 /// stable one. Never one that repeats a script, lacks data, or would turn members into independent replicas.
@@ -36,28 +36,28 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
 }
 
 /// Whether no revision of the service was ever rolled out successfully.
-pub(crate) fn is_first_deploy(draft: &Draft<'_>) -> bool {
-    let mut revisions = draft.state.revisions(&draft.service.key);
+pub(crate) fn is_first_deploy(facts: &Facts<'_>) -> bool {
+    let mut revisions = facts.state.revisions(&facts.service.key);
     !revisions.any(|revision| revision.status == RevisionStatus::Stable)
 }
 
 /// Whether a revision has never been stable, and is more than a restart of the old one.
-pub(crate) fn is_unproven(draft: &Draft<'_>, new: RevisionNumber, old: RevisionNumber) -> bool {
+pub(crate) fn is_unproven(facts: &Facts<'_>, new: RevisionNumber, old: RevisionNumber) -> bool {
     let template = |number| {
-        let revision = draft.state.revision(&draft.service.key, number)?;
+        let revision = facts.state.revision(&facts.service.key, number)?;
         Some(ReplicaTemplate { restart_nonce: 0, ..(*revision.template).clone() })
     };
-    !draft.is_stable(new) && template(new) != template(old)
+    !facts.is_stable(new) && template(new) != template(old)
 }
 
 /// Whether a revision is from before the members, so that its return ends their group.
-pub(crate) fn ends_group(draft: &Draft<'_>, revision: RevisionNumber) -> bool {
-    let earlier = draft.state.revision(&draft.service.key, revision);
-    earlier.is_some_and(|it| draft.service.spec.predates_members(&it.template))
+pub(crate) fn ends_group(facts: &Facts<'_>, revision: RevisionNumber) -> bool {
+    let earlier = facts.state.revision(&facts.service.key, revision);
+    earlier.is_some_and(|it| facts.service.spec.predates_members(&it.template))
 }
 
 /// Whether the return of a revision ends a group in which another member than the first may have been the primary. The
 /// state learns a moment later than the observations that a group is founded.
-pub(crate) fn loses_writes(draft: &Draft<'_>, revision: RevisionNumber) -> bool {
-    ends_group(draft, revision) && draft.replicas().any(|it| it.slot != Slot::FIRST && it.was_ever_ready())
+pub(crate) fn loses_writes(facts: &Facts<'_>, revision: RevisionNumber) -> bool {
+    ends_group(facts, revision) && facts.replicas().any(|it| it.slot != Slot::FIRST && it.was_ever_ready())
 }

@@ -1,25 +1,20 @@
-//! A plan in progress: its steps so far, and the service's slots as they will be once these steps are committed.
+//! A service with its slots and its rollout, at one time. During a plan, they include the effects of its steps so far.
 //!
-//! Only this module and `tracks` add steps. Each step also changes the slots, so that later decisions of the same plan
-//! take it into account.
-
-mod tracks;
+//! Start at [`Facts::new`].
 
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Instruction, Mode, Name, NodeId, OnFailure, PauseCause, Phase, Replica, RestartWhen,
-    RevisionNumber, RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot,
-    StopReason, Timestamp, Transfer, VolumeCopy,
+    Desired, Mode, Name, NodeId, OnFailure, PauseCause, Phase, Replica, RestartWhen, RevisionNumber,
+    RevisionStatus, Rollout, RolloutPhase, ScriptState, Service, Slot, Stage, StageProgress, Timestamp,
+    Transfer, VolumeCopy,
 };
-use store::{Observations, State, Step};
+use store::{Observations, State};
 
 use crate::facts::{
     Eviction, RolloutLimits, SlotReplica,
     wanted::{Wanted, wanted},
 };
-
-pub(crate) use tracks::Track;
 
 /// The progress of the services that a rollout depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +51,7 @@ pub(crate) enum Held {
 }
 
 #[derive(Clone)]
-pub(crate) struct Draft<'a> {
+pub(crate) struct Facts<'a> {
     pub(crate) state: &'a State,
     pub(crate) observations: &'a Observations,
     pub(crate) service: &'a Service,
@@ -67,28 +62,23 @@ pub(crate) struct Draft<'a> {
     pub(crate) target: RevisionNumber,
     /// The rollout after the steps so far.
     pub(crate) rollout: Rollout,
-    /// Whether an outdated replica was kept only because too few others are available.
-    pub(crate) is_blocked_by_availability: bool,
     /// The progress of the services that this one depends on. [`crate::reconcile`] sets it before the first step.
     pub(crate) dependencies: Dependencies,
     /// Set like `dependencies`.
     pub(crate) held: Held,
-    /// Whether the plan evicts a replica that was available at the target.
-    pub(crate) has_evicted_available: bool,
     /// The slots whose scripts have run at the target.
     pub(crate) spent: BTreeMap<Slot, ScriptState>,
     /// No list is empty.
-    slots: BTreeMap<Slot, Vec<SlotReplica<'a>>>,
-    steps: Vec<Step>,
+    pub(crate) slots: BTreeMap<Slot, Vec<SlotReplica<'a>>>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> Facts<'a> {
     pub(crate) fn new(
         state: &'a State,
         observations: &'a Observations,
         service: &'a Service,
         now: Timestamp,
-    ) -> Draft<'a> {
+    ) -> Facts<'a> {
         let mut slots: BTreeMap<Slot, Vec<SlotReplica<'a>>> = BTreeMap::new();
         let is_replicated = service.spec.mode == Mode::Replicated;
         let misplaced = if is_replicated { scheduler::misplaced(state, service) } else { Default::default() };
@@ -133,7 +123,7 @@ impl<'a> Draft<'a> {
         }
         let wanted = wanted(state, observations, service, service.revision);
         let limits = limits(state, service, &wanted, &slots, service.revision);
-        Draft {
+        Facts {
             state,
             observations,
             service,
@@ -142,24 +132,15 @@ impl<'a> Draft<'a> {
             wanted,
             target: service.revision,
             rollout: service.rollout.clone(),
-            is_blocked_by_availability: false,
             dependencies: Dependencies::Ready { since: None },
             held: Held::No,
-            has_evicted_available: false,
             spent: service.spent_slots().clone(),
             slots,
-            steps: Vec::new(),
         }
     }
 
-    pub(crate) fn into_steps(self) -> Vec<Step> {
-        self.steps
-    }
-
-    // Queries.
-
-    pub(crate) fn has_steps(&self) -> bool {
-        !self.steps.is_empty()
+    pub(crate) fn update_limits(&mut self) {
+        self.limits = limits(self.state, self.service, &self.wanted, &self.slots, self.target);
     }
 
     pub(crate) fn wanted_slots(&self) -> impl Iterator<Item = Slot> + use<> {
@@ -256,6 +237,12 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Returns the stage after the steps so far, like [`model::Service::stage`].
+    pub(crate) fn stage(&self) -> Option<(Stage, StageProgress)> {
+        let progress = self.rollout.stage.filter(|_| self.target == self.rollout.to)?;
+        Some((self.service.spec.update.strategy.stage(progress.position)?, progress))
+    }
+
     /// Returns the time at which the rollout fails unless another replica becomes available. The time in which it
     /// waits for other services does not count, nor does the pause of a stage.
     pub(crate) fn progress_due(&self) -> Option<Timestamp> {
@@ -294,161 +281,6 @@ impl<'a> Draft<'a> {
     pub(crate) fn is_stable(&self, revision: RevisionNumber) -> bool {
         let revision = self.state.revision(&self.service.key, revision);
         revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
-    }
-
-    // Steps.
-
-    /// Forgets the replicas of which nothing is left on any node.
-    pub(crate) fn forget_removed(&mut self) {
-        let gone = self.replicas().filter(|replica| replica.is_gone());
-        let steps: Vec<Step> = gone.map(|replica| Step::Forget { id: replica.id }).collect();
-        self.steps.extend(steps);
-        self.slots.retain(|_, replicas| {
-            replicas.retain(|replica| !replica.is_gone());
-            !replicas.is_empty()
-        });
-        self.update_limits();
-    }
-
-    fn update_limits(&mut self) {
-        self.limits = limits(self.state, self.service, &self.wanted, &self.slots, self.target);
-    }
-
-    pub(crate) fn set_spent(&mut self, slots: BTreeMap<Slot, ScriptState>) {
-        if slots != self.spent {
-            let has_new_success = slots.iter().any(|(slot, script)| {
-                *script == ScriptState::Succeeded && self.spent.get(slot) != Some(script)
-            });
-            let succeeded_at = match has_new_success {
-                true => Some(self.now),
-                false => self.service.scripts.as_ref().and_then(|runs| runs.succeeded_at),
-            };
-            self.spent.clone_from(&slots);
-            let (generation, revision) = (self.service.generation, self.target);
-            self.steps.push(Step::Scripts(ScriptRuns { generation, revision, slots, succeeded_at }));
-        }
-    }
-
-    pub(crate) fn instruct(&mut self, instruction: Instruction) {
-        self.steps.push(Step::Instruct(instruction.after(self.service.instruction, self.now)));
-    }
-
-    /// Restarts the replica of a slot in place.
-    pub(crate) fn restart_unhealthy(&mut self, slot: Slot, reason: String) {
-        self.steps.push(Step::Repair { slot, reason });
-        self.instruct(Instruction { slot: Some(slot), ..Instruction::of(model::Operation::Restart) });
-    }
-
-    /// Stops a replica, so that the next plan fills its slot.
-    pub(crate) fn replace_unhealthy(&mut self, replica: &SlotReplica<'_>, cause: String) {
-        let reason = format!("a new replica follows, because a restart did not help: {cause}");
-        self.steps.push(Step::Repair { slot: replica.slot, reason });
-        self.stop(replica, StopReason::Failed { reason: cause });
-    }
-
-    /// Creates a replica, unless the script of the slot has run.
-    pub(crate) fn create(
-        &mut self,
-        slot: Slot,
-        revision: RevisionNumber,
-        desired: Desired,
-        ids: &mut IdSource,
-    ) {
-        if self.spent.contains_key(&slot) {
-            return;
-        }
-        let id = ids.replica();
-        self.steps.push(Step::Create { id, slot, revision, desired });
-        let target = self.wanted.node_of(slot).or_else(|| self.destination(slot));
-        self.steps.extend(target.map(|node| Step::Target { id, node: Some(node) }));
-        let replica = SlotReplica { target, ..SlotReplica::created(id, slot, revision, desired, self.now) };
-        self.slots.entry(slot).or_default().push(replica);
-    }
-
-    /// Ends the move of a replica, or lets the scheduler choose any node for it.
-    pub(crate) fn clear_target(&mut self, replica: &SlotReplica<'_>) {
-        self.steps.push(Step::Target { id: replica.id, node: None });
-        let replicas = self.slots.get_mut(&replica.slot).into_iter().flatten();
-        for other in replicas.filter(|other| other.id == replica.id) {
-            other.target = None;
-            if other.eviction == Eviction::Moved {
-                other.eviction = Eviction::NotNeeded;
-            }
-        }
-    }
-
-    pub(crate) fn start(&mut self, replica: &SlotReplica<'_>) {
-        self.steps.push(Step::Start { id: replica.id });
-        self.set_desired(replica, Desired::Running);
-    }
-
-    /// Stops a replica. One without a node is forgotten at once, because no node will report that it is gone.
-    pub(crate) fn stop(&mut self, replica: &SlotReplica<'_>, reason: StopReason) {
-        let is_eviction = matches!(
-            reason,
-            StopReason::NodeDrained { .. } | StopReason::Misplaced { .. } | StopReason::VolumesCopied
-        );
-        self.has_evicted_available |=
-            is_eviction && self.is_kept_at_target(replica) && self.is_available(replica);
-        self.steps.push(Step::Stop { id: replica.id, reason });
-        self.set_desired(replica, Desired::Stopped);
-        if replica.node.is_some() {
-            return;
-        }
-        self.steps.push(Step::Forget { id: replica.id });
-        if let Some(replicas) = self.slots.get_mut(&replica.slot) {
-            replicas.retain(|other| other.id != replica.id);
-            if replicas.is_empty() {
-                self.slots.remove(&replica.slot);
-            }
-        }
-    }
-
-    fn set_desired(&mut self, replica: &SlotReplica<'_>, desired: Desired) {
-        let replicas = self.slots.get_mut(&replica.slot).into_iter().flatten();
-        for other in replicas.filter(|other| other.id == replica.id) {
-            assert!(other.desired.may_become(desired), "{other:?} cannot become {desired:?}");
-            other.desired = desired;
-        }
-    }
-
-    pub(crate) fn progressed(&mut self, available: u32) {
-        self.steps.push(Step::Progressed { available });
-        self.rollout.available = available;
-        self.rollout.progressed_at = self.now;
-    }
-
-    pub(crate) fn roll_back(&mut self, back_to: RevisionNumber, reason: String) {
-        self.steps.push(Step::RollBack { back_to, reason: reason.clone() });
-        self.target = back_to;
-        self.spent.clear();
-        self.wanted = wanted(self.state, self.observations, self.service, back_to);
-        self.rollout.awaited_run = None;
-        self.update_limits();
-        self.rollout.available = 0;
-        self.rollout.progressed_at = self.now;
-        self.rollout.phase = RolloutPhase::RollingBack { back_to, reason };
-    }
-
-    pub(crate) fn pause(&mut self, reason: String, cause: PauseCause) {
-        self.steps.push(Step::Pause { reason: reason.clone(), cause });
-        self.rollout.phase = RolloutPhase::Paused { reason, cause, at: self.now };
-    }
-
-    pub(crate) fn complete(&mut self) {
-        self.steps.push(Step::Complete);
-        self.rollout.phase = RolloutPhase::Completed { at: self.now };
-    }
-
-    pub(crate) fn rolled_back(&mut self, reason: String) {
-        self.steps.push(Step::RolledBack);
-        let back_to = self.target;
-        self.rollout.phase = RolloutPhase::RolledBack { back_to, reason, at: self.now };
-    }
-
-    pub(crate) fn remove(&mut self) {
-        assert!(self.slots.is_empty(), "a service is removed after its last replica");
-        self.steps.push(Step::Remove);
     }
 }
 

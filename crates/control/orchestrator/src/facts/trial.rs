@@ -14,7 +14,7 @@ use model::{
 use store::{Asked, Observations, State};
 
 use crate::facts::{
-    Draft,
+    Facts,
     others::{neighbours, relations::is_only_watched},
     traffic::rival,
 };
@@ -36,34 +36,34 @@ pub enum Next {
 }
 
 /// Returns the next step of the trial. `None` if it does not hold up the rollout.
-pub(crate) fn next(draft: &Draft<'_>) -> Option<Next> {
-    let old_revision = rival(draft)?;
-    let route = draft.service.spec.routes.iter().find(|route| can_be_asked(route))?;
-    let visitors = draft.observations.responses().compare(draft.service);
+pub(crate) fn next(facts: &Facts<'_>) -> Option<Next> {
+    let old_revision = rival(facts)?;
+    let route = facts.service.spec.routes.iter().find(|route| can_be_asked(route))?;
+    let visitors = facts.observations.responses().compare(facts.service);
     let has_served = visitors.is_some_and(|seen| seen.new.failed < seen.new.total);
     // Users migrate their data by hand behind a maintenance page.
-    if has_served || draft.service.maintenance.is_some() || !draft.may_start() {
+    if has_served || facts.service.maintenance.is_some() || !facts.may_start() {
         return None;
     }
-    let trial = draft.observations.trials.of(draft.service);
-    if let Some(lost_at) = trial.pending.map(|(_, at)| at + LOST_AFTER).filter(|at| *at > draft.now) {
+    let trial = facts.observations.trials.of(facts.service);
+    if let Some(lost_at) = trial.pending.map(|(_, at)| at + LOST_AFTER).filter(|at| *at > facts.now) {
         return Some(Next::Wait(lost_at));
     }
-    let ask = |revision| request(draft, route, revision).map(Next::Ask);
+    let ask = |revision| request(facts, route, revision).map(Next::Ask);
     let Some(old) = trial.old else { return ask(old_revision) };
     let old_status = old.status.filter(|status| !is_server_error(*status))?;
-    let Some(new) = trial.new else { return ask(draft.target) };
+    let Some(new) = trial.new else { return ask(facts.target) };
     let error = error(new)?;
-    if draft.now >= new.last_at + INTERVAL {
-        return ask(old_revision).filter(|_| old.last_at <= new.last_at).or_else(|| ask(draft.target));
+    if facts.now >= new.last_at + INTERVAL {
+        return ask(old_revision).filter(|_| old.last_at <= new.last_at).or_else(|| ask(facts.target));
     }
-    if !has_lasted(draft, old, new) {
+    if !has_lasted(facts, old, new) {
         return Some(Next::Wait(new.last_at + INTERVAL));
     }
     Some(Next::Fail(format!(
         "GET {} gets {error} from revision {}, but got {old_status} from revision {old_revision}",
         route.name(),
-        draft.target
+        facts.target
     )))
 }
 
@@ -86,7 +86,7 @@ pub fn of_new_service(
     if let Some(lost_at) = trial.pending.map(|(_, at)| at + LOST_AFTER).filter(|at| *at > now) {
         return Some(Next::Wait(lost_at));
     }
-    let ask = || request(&Draft::new(state, observed, service, now), route, service.revision).map(Next::Ask);
+    let ask = || request(&Facts::new(state, observed, service, now), route, service.revision).map(Next::Ask);
     let Some(new) = trial.new else { return ask() };
     // No old revision shows that the program answers such a request at all: it may speak only HTTP/2.
     let error = new.status.and(error(new))?;
@@ -122,9 +122,9 @@ fn patience(service: &Service, asked: Asked) -> Millis {
 }
 
 /// Returns the time until which the rollout waits for the trial.
-pub(crate) fn awaited_until(draft: &Draft<'_>) -> Option<Timestamp> {
-    match next(draft)? {
-        Next::Ask(_) => Some(draft.now + LOST_AFTER),
+pub(crate) fn awaited_until(facts: &Facts<'_>) -> Option<Timestamp> {
+    match next(facts)? {
+        Next::Ask(_) => Some(facts.now + LOST_AFTER),
         Next::Wait(until) => Some(until),
         Next::Fail(_) => None,
     }
@@ -140,17 +140,17 @@ fn can_be_asked(route: &Route) -> bool {
         && route.max_errors != Some(100)
 }
 
-fn has_lasted(draft: &Draft<'_>, old: Asked, new: Asked) -> bool {
+fn has_lasted(facts: &Facts<'_>, old: Asked, new: Asked) -> bool {
     // Only the old revision can show that a database which restarts is not the cause.
     let is_compared = new.last_at.since(old.last_at) <= LOST_AFTER;
-    new.last_at.since(new.since) >= patience(draft.service, new)
-        && (is_compared || !neighbours::are_starting(draft, |_| true))
+    new.last_at.since(new.since) >= patience(facts.service, new)
+        && (is_compared || !neighbours::are_starting(facts, |_| true))
 }
 
 /// Returns the request to a replica of a revision that listens, if there is one.
-fn request(draft: &Draft<'_>, route: &Route, revision: RevisionNumber) -> Option<TrialRequest> {
-    let port = draft.state.route_port(draft.service, revision, route)?;
-    let replica = draft.replicas().find(|replica| {
+fn request(facts: &Facts<'_>, route: &Route, revision: RevisionNumber) -> Option<TrialRequest> {
+    let port = facts.state.route_port(facts.service, revision, route)?;
+    let replica = facts.replicas().find(|replica| {
         replica.revision == revision
             && replica.is_ready()
             && replica.observed.is_some_and(|seen| seen.listens && !seen.closed_ports.contains(&port))

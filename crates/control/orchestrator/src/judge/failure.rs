@@ -4,7 +4,7 @@ use model::{ContainerObserved, ContainerState, ExitCause, Millis, Observed, OnFa
 
 use crate::{
     facts::{
-        Draft, SlotReplica,
+        Facts, SlotReplica,
         others::neighbours,
         replica::{can_never_start, ended_twice, ends, healthy_due},
         revisions::is_first_deploy,
@@ -13,14 +13,14 @@ use crate::{
 };
 
 /// Returns the reason why a replica counts as failed, with its name; `None` if it has not failed.
-pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+pub(crate) fn cause(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let seen = replica.observed?;
-    let min_ready = draft.service.spec.update.min_ready;
-    let was_available = seen.was_ever_ready_for(min_ready, draft.now);
+    let min_ready = facts.service.spec.update.min_ready;
+    let was_available = seen.was_ever_ready_for(min_ready, facts.now);
     if was_available && replica.closed_port.is_none() && !replica.ended_early {
-        let in_watch = || crashed_in_watch(draft, seen).or_else(|| unready_in_watch(draft, replica));
-        let words = watch::covers(draft, replica).then(in_watch)??;
-        return Some(format!("{} {words}", label(draft, replica)));
+        let in_watch = || crashed_in_watch(facts, seen).or_else(|| unready_in_watch(facts, replica));
+        let words = watch::covers(facts, replica).then(in_watch)??;
+        return Some(format!("{} {words}", label(facts, replica)));
     }
     let early = || {
         replica.ended_early.then(|| match was_available {
@@ -31,20 +31,20 @@ pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     let words = early()
         .or_else(|| Some(format!("failed: {}", seen.hooks.failure.as_ref()?)))
         .or_else(|| ended_for_good(seen))
-        .or_else(|| ended_too_often(draft, seen, min_ready))
-        .or_else(|| missed_deadline(draft, replica))?;
-    Some(format!("{} {words}", label(draft, replica)))
+        .or_else(|| ended_too_often(facts, seen, min_ready))
+        .or_else(|| missed_deadline(facts, replica))?;
+    Some(format!("{} {words}", label(facts, replica)))
 }
 
 /// Returns the reason for a replica that is known to have failed.
-pub(crate) fn why_failed(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> String {
-    let words = missed_deadline(draft, replica).or_else(|| replica.observed.map(failure_words));
+pub(crate) fn why_failed(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> String {
+    let words = missed_deadline(facts, replica).or_else(|| replica.observed.map(failure_words));
     let words = words.unwrap_or_else(|| "failed".to_owned());
-    format!("{} {words}", label(draft, replica))
+    format!("{} {words}", label(facts, replica))
 }
 
-pub(crate) fn label(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> String {
-    format!("{}.{}@{}", draft.service.key, replica.slot, replica.revision)
+pub(crate) fn label(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> String {
+    format!("{}.{}@{}", facts.service.key, replica.slot, replica.revision)
 }
 
 /// Returns the reason if the replica or one of its containers failed and is not restarted.
@@ -61,22 +61,22 @@ fn has_ended_badly(container: &ContainerObserved) -> bool {
     is_over && container.last_exit.as_ref().is_some_and(|exit| !exit.cause.is_success())
 }
 
-fn crashed_in_watch(draft: &Draft<'_>, seen: &Observed) -> Option<String> {
+fn crashed_in_watch(facts: &Facts<'_>, seen: &Observed) -> Option<String> {
     ended_for_good(seen).or_else(|| {
-        ended_twice(seen).filter(|container| watch::has_crashed(draft, container))?;
-        ended_too_often(draft, seen, draft.service.spec.update.watch)
+        ended_twice(seen).filter(|container| watch::has_crashed(facts, container))?;
+        ended_too_often(facts, seen, facts.service.spec.update.watch)
     })
 }
 
-fn unready_in_watch(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+fn unready_in_watch(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let detail = replica.message().map(|message| format!(": {message}")).unwrap_or_default();
-    let is_due = watch::recovery_due(draft, replica)? <= draft.now;
+    let is_due = watch::recovery_due(facts, replica)? <= facts.now;
     is_due.then(|| format!("lost its readiness soon after its start{detail}"))
 }
 
 /// `awaited` is the time for which the replica had to stay ready.
-fn ended_too_often(draft: &Draft<'_>, seen: &Observed, awaited: Millis) -> Option<String> {
-    let container = ended_twice(seen).filter(|found| !may_wait_for_others(draft, found))?;
+fn ended_too_often(facts: &Facts<'_>, seen: &Observed, awaited: Millis) -> Option<String> {
+    let container = ended_twice(seen).filter(|found| !may_wait_for_others(facts, found))?;
     let times = match ends(container) {
         2 => "twice".to_owned(),
         n => format!("repeatedly ({n} times)"),
@@ -89,14 +89,14 @@ fn ended_too_often(draft: &Draft<'_>, seen: &Observed, awaited: Millis) -> Optio
 }
 
 /// Returns the reason if a started replica was not ready in time. `None` if the service ignores failures.
-pub(crate) fn missed_deadline(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
-    if draft.service.spec.update.on_failure == OnFailure::Continue {
+pub(crate) fn missed_deadline(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+    if facts.service.spec.update.on_failure == OnFailure::Continue {
         return None;
     }
-    let (_, deadline) = healthy_due(draft, replica)?;
+    let (_, deadline) = healthy_due(facts, replica)?;
     let detail = replica.message().map(|message| format!(": {message}")).unwrap_or_default();
-    let limit = draft.service.spec.update.healthy_deadline;
-    (deadline <= draft.now).then(|| format!("was not ready within {limit} of its start{detail}"))
+    let limit = facts.service.spec.update.healthy_deadline;
+    (deadline <= facts.now).then(|| format!("was not ready within {limit} of its start{detail}"))
 }
 
 /// Describes the failure of a replica, from the message of its node or the last exit of a container.
@@ -129,30 +129,30 @@ fn exit_words(container: &ContainerObserved) -> String {
 }
 
 /// Whether the repeated exits of a new replica may be caused by another service that is still starting.
-fn may_wait_for_others(draft: &Draft<'_>, container: &ContainerObserved) -> bool {
+fn may_wait_for_others(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
     if can_never_start(container) {
         return false;
     }
-    let spec = &draft.service.spec;
-    match is_first_deploy(draft) {
+    let spec = &facts.service.spec;
+    match is_first_deploy(facts) {
         true if spec.update.fail_fast => {
-            neighbours::are_starting(draft, |name| spec.depends_on_start.contains(name))
+            neighbours::are_starting(facts, |name| spec.depends_on_start.contains(name))
         }
         true => true,
-        false => neighbours::are_starting(draft, |_| true),
+        false => neighbours::are_starting(facts, |_| true),
     }
 }
 
 /// Returns the reason why no node can take the replica after nodes refused its revision; `None` if a node may take it.
-pub(crate) fn exhausted(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+pub(crate) fn exhausted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let reason = replica.exhausted.filter(|reason| replica.node.is_none() && !reason.refused.is_empty())?;
-    Some(format!("{} has no node left: {reason}", label(draft, replica)))
+    Some(format!("{} has no node left: {reason}", label(facts, replica)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Bytes, Exit, Name};
+    use model::{Bytes, Exit, Name, Timestamp};
 
     #[test]
     fn exit_words_describe_each_cause() {

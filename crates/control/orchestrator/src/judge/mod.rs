@@ -28,7 +28,7 @@ use model::{Observed, OnFailure, PauseCause, RevisionNumber, RolloutPhase, Servi
 use store::ReportedCopies;
 
 use crate::facts::{
-    Dependencies, Draft, SlotReplica,
+    Dependencies, Facts, SlotReplica,
     others::migrations,
     replica::{awaits_founder, is_new},
     revisions::{loses_writes, rollback_target},
@@ -40,11 +40,11 @@ pub(crate) enum Verdict {
     Pause { reason: String, cause: PauseCause },
 }
 
-pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
-    match draft.rollout.phase {
+pub(crate) fn judge(facts: &Facts<'_>) -> Verdict {
+    match facts.rollout.phase {
         RolloutPhase::Progressing => {}
         RolloutPhase::RollingBack { back_to, .. } => {
-            return missed_progress_deadline(draft).map_or(Verdict::Continue, |reason| Verdict::Pause {
+            return missed_progress_deadline(facts).map_or(Verdict::Continue, |reason| Verdict::Pause {
                 reason: format!("the rollback to revision {back_to} failed as well: {reason}"),
                 cause: PauseCause::Failure,
             });
@@ -53,27 +53,27 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
             return Verdict::Continue;
         }
     }
-    let on_failure = reaction(draft);
-    if on_failure == OnFailure::Continue && !matches!(draft.dependencies, Dependencies::RunFailed { .. }) {
+    let on_failure = reaction(facts);
+    if on_failure == OnFailure::Continue && !matches!(facts.dependencies, Dependencies::RunFailed { .. }) {
         return Verdict::Continue;
     }
-    let is_upgrading = |new: SlotReplica<'_>| new.may_be_upgrading && !awaits_founder(draft, &new);
-    if draft.wanted_slots().filter_map(|slot| draft.successor(slot)).any(is_upgrading) {
+    let is_upgrading = |new: SlotReplica<'_>| new.may_be_upgrading && !awaits_founder(facts, &new);
+    if facts.wanted_slots().filter_map(|slot| facts.successor(slot)).any(is_upgrading) {
         // A failed dependency would otherwise cause a rollback as soon as the upgrade is complete.
         let pause = |reason| Verdict::Pause { reason, cause: PauseCause::Failure };
-        return failed_dependency(draft).map_or(Verdict::Continue, pause);
+        return failed_dependency(facts).map_or(Verdict::Continue, pause);
     }
     let failed = |reason| (reason, PauseCause::Failure);
-    let found = failed_dependency(draft)
-        .or_else(|| missing_check(draft))
-        .or_else(|| failed_replica(draft))
+    let found = failed_dependency(facts)
+        .or_else(|| missing_check(facts))
+        .or_else(|| failed_replica(facts))
         .map(failed)
-        .or_else(|| Some((error_rates::failure(draft)?, PauseCause::ErrorRate)))
-        .or_else(|| missed_progress_deadline(draft).map(failed));
+        .or_else(|| Some((error_rates::failure(facts)?, PauseCause::ErrorRate)))
+        .or_else(|| missed_progress_deadline(facts).map(failed));
     let Some((reason, cause)) = found else { return Verdict::Continue };
     match on_failure {
-        OnFailure::Rollback => match rollback_target(draft.state, draft.service, draft.target) {
-            Some(back_to) if !loses_writes(draft, back_to) => match newer_data(draft, back_to) {
+        OnFailure::Rollback => match rollback_target(facts.state, facts.service, facts.target) {
+            Some(back_to) if !loses_writes(facts, back_to) => match newer_data(facts, back_to) {
                 None => Verdict::RollBack { back_to, reason },
                 Some(obstacle) => Verdict::Pause { reason: format!("{reason}; {obstacle}"), cause },
             },
@@ -83,9 +83,9 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
     }
 }
 
-fn reaction(draft: &Draft<'_>) -> OnFailure {
-    let spec = &draft.service.spec;
-    let lacks_migration = || migrations::holding_job(draft.state, draft.service).is_some();
+fn reaction(facts: &Facts<'_>) -> OnFailure {
+    let spec = &facts.service.spec;
+    let lacks_migration = || migrations::holding_job(facts.state, facts.service).is_some();
     match spec.is_job() {
         false => spec.update.on_failure,
         // Its next scheduled or requested run needs the code that fits the schema.
@@ -96,30 +96,30 @@ fn reaction(draft: &Draft<'_>) -> OnFailure {
 }
 
 /// Returns the reason why the image of an earlier revision must not get the data.
-fn newer_data(draft: &Draft<'_>, back_to: RevisionNumber) -> Option<String> {
-    let (state, key) = (draft.state, &draft.service.key);
-    let copies = ReportedCopies { state, observed: draft.observations };
-    let target = copies.newer_data(draft.service, state.revision(key, back_to)?)?.target();
+fn newer_data(facts: &Facts<'_>, back_to: RevisionNumber) -> Option<String> {
+    let (state, key) = (facts.state, &facts.service.key);
+    let copies = ReportedCopies { state, observed: facts.observations };
+    let target = copies.newer_data(facts.service, state.revision(key, back_to)?)?.target();
     Some(format!("it was not rolled back, because its image may have changed the data in {target}"))
 }
 
 /// Returns the reason if the check of a replica cannot run. Replicas of earlier attempts count, because their successors
 /// would have the same image.
-fn missing_check(draft: &Draft<'_>) -> Option<String> {
-    let mut successors = draft.wanted_slots().filter_map(|slot| draft.successor(slot));
+fn missing_check(facts: &Facts<'_>) -> Option<String> {
+    let mut successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
     let new = successors.find(|new| new.observed.is_some_and(Observed::lacks_check))?;
     let detail = new.message().map(|message| format!(" ({message})")).unwrap_or_default();
     Some(format!(
         "{} listens, but the command of its health check is not in the image{detail}",
-        failure::label(draft, &new)
+        failure::label(facts, &new)
     ))
 }
 
-fn failed_dependency(draft: &Draft<'_>) -> Option<String> {
-    match &draft.dependencies {
+fn failed_dependency(facts: &Facts<'_>) -> Option<String> {
+    match &facts.dependencies {
         Dependencies::Failed { service, reason } => {
-            let key = ServiceKey { namespace: draft.service.key.namespace.clone(), name: service.clone() };
-            let is_job = draft.state.service(&key).is_some_and(|dependency| dependency.spec.is_job());
+            let key = ServiceKey { namespace: facts.service.key.namespace.clone(), name: service.clone() };
+            let is_job = facts.state.service(&key).is_some_and(|dependency| dependency.spec.is_job());
             let noun = if is_job { "job" } else { "service" };
             Some(format!("{noun} {service}, which it depends on, failed: {reason}"))
         }
@@ -132,18 +132,18 @@ fn failed_dependency(draft: &Draft<'_>) -> Option<String> {
 }
 
 /// Returns the reason of the first new replica that has failed.
-fn failed_replica(draft: &Draft<'_>) -> Option<String> {
-    let successors = draft.wanted_slots().filter_map(|slot| draft.successor(slot));
-    let mut new = successors.filter(|new| is_new(draft, new));
+fn failed_replica(facts: &Facts<'_>) -> Option<String> {
+    let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
+    let mut new = successors.filter(|new| is_new(facts, new));
     new.find_map(|new| match new.needs_other_node {
         true => None,
-        false => failure::exhausted(draft, &new).or_else(|| failure::cause(draft, &new)),
+        false => failure::exhausted(facts, &new).or_else(|| failure::cause(facts, &new)),
     })
 }
 
-fn missed_progress_deadline(draft: &Draft<'_>) -> Option<String> {
-    let deadline = draft.service.spec.update.progress_deadline;
-    let is_due = draft.progress_due().is_some_and(|due| due <= draft.now);
-    let is_done = draft.is_all_available_at_target();
+fn missed_progress_deadline(facts: &Facts<'_>) -> Option<String> {
+    let deadline = facts.service.spec.update.progress_deadline;
+    let is_due = facts.progress_due().is_some_and(|due| due <= facts.now);
+    let is_done = facts.is_all_available_at_target();
     (is_due && !is_done).then(|| format!("no replica became available for {deadline}"))
 }

@@ -4,9 +4,9 @@ use model::{RevisionNumber, Service, Stage, StageProgress};
 use store::{State, Step};
 
 use crate::{
-    facts::{Draft, revisions::rollback_target},
+    facts::revisions::rollback_target,
     judge::Verdict,
-    steps::rollout,
+    steps::{Draft, rollout},
 };
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target. A failed stage

@@ -1,9 +1,10 @@
-//! Steps: the changes that bring a service closer to its spec. Each module adds its own to a draft.
+//! Steps: the changes that bring a service closer to its spec. Each module adds its own to a [`Draft`].
 //!
 //! `slots` keeps the wanted replicas running, `rollout` replaces outdated ones, `stages` does so for canary and blue-green
 //! rollouts, and `enforce` carries out a verdict. `eviction` handles replicas that must leave their node. `runs` plans
 //! jobs, `preDeploy` and `wharf run`; their replicas are in no slot of the service.
 
+mod draft;
 pub(crate) mod slots;
 
 pub(crate) mod enforce;
@@ -19,6 +20,8 @@ pub(crate) mod runs;
 
 use model::{Timestamp, TrialRequest, WaitingOn};
 use store::Step;
+
+pub(crate) use draft::{Draft, Track};
 
 /// The steps to commit now, and the reasons why the service has not converged after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

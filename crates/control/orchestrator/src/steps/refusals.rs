@@ -10,10 +10,7 @@
 
 use model::{Millis, RestartWhen, StopReason, Timestamp};
 
-use crate::{
-    facts::{Draft, SlotReplica},
-    judge::failure,
-};
+use crate::{facts::SlotReplica, judge::failure, steps::Draft};
 
 /// The time that a node has to repeat a failed pull, and the pause between two searches for another node.
 const PULL_PATIENCE: Millis = Millis::from_secs(10);

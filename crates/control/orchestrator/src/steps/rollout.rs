@@ -16,11 +16,14 @@ use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp
 
 use crate::{
     facts::{
-        Draft, Eviction, Held, SlotReplica,
+        Eviction, Held, SlotReplica,
         others::{migrations, visitors},
     },
     judge::{error_rates, failure, watch},
-    steps::slots::{failback, global, holding, members, scale, vacancy},
+    steps::{
+        Draft,
+        slots::{failback, global, holding, members, scale, vacancy},
+    },
 };
 
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.

@@ -17,10 +17,10 @@ use store::ReportedCopies;
 
 use crate::{
     facts::{
-        Draft, Eviction, Outlook, SlotReplica,
+        Eviction, Outlook, SlotReplica,
         others::{is_held_back, relations::depends_on},
     },
-    steps::{rollout, slots::scale},
+    steps::{Draft, rollout, slots::scale},
 };
 
 /// The part of a switch in which services wait for their dependents. Slow stops must leave time for the last pass.

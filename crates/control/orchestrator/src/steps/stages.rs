@@ -13,9 +13,9 @@ use model::{
 };
 
 use crate::{
-    facts::{Draft, Held, SlotReplica, Track, others::is_held_back, revisions::rollback_target},
+    facts::{Held, SlotReplica, others::is_held_back, revisions::rollback_target},
     judge::{self, pause},
-    steps::{enforce, rollout, slots::scale},
+    steps::{Draft, Track, enforce, rollout, slots::scale},
 };
 
 /// A stage, and the draft of each of its tracks after their steps.

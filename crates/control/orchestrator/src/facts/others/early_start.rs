@@ -13,7 +13,7 @@ use model::{
     RolloutPhase, Service, Timestamp,
 };
 
-use crate::facts::{Draft, replica::ends};
+use crate::facts::{Facts, replica::ends};
 
 /// Before its first success, a probe runs much more often than its interval says. It can then meet a passing state, such
 /// as the temporary server with which a database initializes itself. A replica that starts too early is restarted, but a
@@ -21,17 +21,17 @@ use crate::facts::{Draft, replica::ends};
 const FREQUENT_PROBE: Millis = Millis::from_secs(1);
 
 /// Returns since when a dependency allows new replicas although its rollout has not ended. `None` if it does not.
-pub(crate) fn allowed_since(draft: &Draft<'_>, dependency: &Service) -> Option<Timestamp> {
-    if let Some(from) = skipped_from(draft, dependency).filter(|from| *from <= draft.now) {
+pub(crate) fn allowed_since(facts: &Facts<'_>, dependency: &Service) -> Option<Timestamp> {
+    if let Some(from) = skipped_from(facts, dependency).filter(|from| *from <= facts.now) {
         return Some(from);
     }
-    let seen = || current(draft, dependency).filter_map(|replica| draft.observations.replica(replica.id));
+    let seen = || current(facts, dependency).filter_map(|replica| facts.observations.replica(replica.id));
     match dependency.rollout.phase {
-        RolloutPhase::Progressing | RolloutPhase::Paused { .. } if needs_start_only(draft, dependency) => {
+        RolloutPhase::Progressing | RolloutPhase::Paused { .. } if needs_start_only(facts, dependency) => {
             let started = seen().filter(|seen| !seen.instruction.halts() && !seen.hooks.are_running);
             started.filter_map(|seen| seen.timeline.started).min()
         }
-        RolloutPhase::Progressing if first_readiness_suffices(draft, dependency) => {
+        RolloutPhase::Progressing if first_readiness_suffices(facts, dependency) => {
             let ready: Vec<Timestamp> = seen().filter_map(|seen| seen.ready_since).collect();
             ready.iter().max().copied().filter(|_| ready.len() >= dependency.replicas() as usize)
         }
@@ -44,27 +44,27 @@ pub(crate) fn allowed_since(draft: &Draft<'_>, dependency: &Service) -> Option<T
 }
 
 /// Returns the next time at which an optional dependency is no longer awaited.
-pub(crate) fn next_skip(draft: &Draft<'_>) -> Option<Timestamp> {
-    let awaited = draft.service.dependencies().filter(|_| !draft.may_start());
-    let times = awaited.filter_map(|key| skipped_from(draft, draft.state.service(&key)?));
-    times.filter(|from| *from > draft.now).min()
+pub(crate) fn next_skip(facts: &Facts<'_>) -> Option<Timestamp> {
+    let awaited = facts.service.dependencies().filter(|_| !facts.may_start());
+    let times = awaited.filter_map(|key| skipped_from(facts, facts.state.service(&key)?));
+    times.filter(|from| *from > facts.now).min()
 }
 
 /// Returns the time from which an optional dependency is not awaited, unless it becomes ready before.
-fn skipped_from(draft: &Draft<'_>, dependency: &Service) -> Option<Timestamp> {
-    if !draft.service.spec.depends_on_optional.contains(&dependency.key.name) {
+fn skipped_from(facts: &Facts<'_>, dependency: &Service) -> Option<Timestamp> {
+    if !facts.service.spec.depends_on_optional.contains(&dependency.key.name) {
         return None;
     }
     let of_replica = |replica: &Replica| {
         let containers = dependency.spec.template.containers();
-        let containers = containers.zip(&draft.observations.replica(replica.id)?.containers);
+        let containers = containers.zip(&facts.observations.replica(replica.id)?.containers);
         containers.filter_map(|(spec, seen)| unhealthy_from(dependency, spec, seen)).min()
     };
     match dependency.rollout.phase {
-        RolloutPhase::Paused { at, .. } | RolloutPhase::RolledBack { at, .. } => Some(at.min(draft.now)),
-        RolloutPhase::RollingBack { .. } => Some(dependency.rollout.progressed_at.min(draft.now)),
+        RolloutPhase::Paused { at, .. } | RolloutPhase::RolledBack { at, .. } => Some(at.min(facts.now)),
+        RolloutPhase::RollingBack { .. } => Some(dependency.rollout.progressed_at.min(facts.now)),
         RolloutPhase::Progressing if !dependency.spec.is_job() => {
-            current(draft, dependency).filter_map(of_replica).min()
+            current(facts, dependency).filter_map(of_replica).min()
         }
         RolloutPhase::Progressing | RolloutPhase::Completed { .. } => None,
     }
@@ -80,27 +80,27 @@ fn unhealthy_from(service: &Service, spec: &ContainerSpec, seen: &ContainerObser
 }
 
 /// Whether a dependency that only has to start has a replica about which this leader has no report yet.
-pub(crate) fn may_have_started(draft: &Draft<'_>, dependency: &Service) -> bool {
-    needs_start_only(draft, dependency)
-        && current(draft, dependency)
-            .any(|replica| replica.node.is_some() && draft.observations.replica(replica.id).is_none())
+pub(crate) fn may_have_started(facts: &Facts<'_>, dependency: &Service) -> bool {
+    needs_start_only(facts, dependency)
+        && current(facts, dependency)
+            .any(|replica| replica.node.is_some() && facts.observations.replica(replica.id).is_none())
 }
 
-fn needs_start_only(draft: &Draft<'_>, dependency: &Service) -> bool {
-    draft.service.spec.depends_on_start.contains(&dependency.key.name)
+fn needs_start_only(facts: &Facts<'_>, dependency: &Service) -> bool {
+    facts.service.spec.depends_on_start.contains(&dependency.key.name)
 }
 
-fn first_readiness_suffices(draft: &Draft<'_>, dependency: &Service) -> bool {
-    let starts_run = draft.service.spec.is_job() || draft.rollout.awaited_run.is_some();
+fn first_readiness_suffices(facts: &Facts<'_>, dependency: &Service) -> bool {
+    let starts_run = facts.service.spec.is_job() || facts.rollout.awaited_run.is_some();
     let probe = dependency.spec.template.main.health.readiness.as_ref();
     dependency.spec.mode == Mode::Replicated
         && probe.is_some_and(|probe| !starts_run || probe.interval <= FREQUENT_PROBE)
-        && draft.state.revisions(&dependency.key).all(|revision| revision.status != RevisionStatus::Stable)
+        && facts.state.revisions(&dependency.key).all(|revision| revision.status != RevisionStatus::Stable)
 }
 
 /// Iterates over the replicas of the current revision that are to run. Only those of a job are attempts.
-fn current<'a>(draft: &Draft<'a>, service: &'a Service) -> impl Iterator<Item = &'a Replica> + use<'a> {
-    draft.state.replicas_of(&service.key).map(|replica| &**replica).filter(|replica| {
+fn current<'a>(facts: &Facts<'a>, service: &'a Service) -> impl Iterator<Item = &'a Replica> + use<'a> {
+    facts.state.replicas_of(&service.key).map(|replica| &**replica).filter(|replica| {
         replica.revision == service.revision
             && replica.desired == Desired::Running
             && replica.run.is_some() == service.spec.is_job()

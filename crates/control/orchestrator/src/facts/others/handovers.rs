@@ -8,15 +8,15 @@ use std::sync::Arc;
 use model::{RolloutPhase, Service, ServiceKey};
 use store::State;
 
-use crate::facts::{Dependencies, Draft, others::relations::depends_on};
+use crate::facts::{Dependencies, Facts, others::relations::depends_on};
 
 /// Returns the reason why the rollout to another revision may not go on. `None` if it may.
-pub(crate) fn progress(draft: &Draft<'_>) -> Option<Dependencies> {
-    let (key, rollout) = (&draft.service.key, &draft.rollout);
+pub(crate) fn progress(facts: &Facts<'_>) -> Option<Dependencies> {
+    let (key, rollout) = (&facts.service.key, &facts.rollout);
     if rollout.phase != RolloutPhase::Progressing || rollout.from == Some(rollout.to) {
         return None;
     }
-    awaited(draft.state, key).find_map(|successor| {
+    awaited(facts.state, key).find_map(|successor| {
         let service = successor.key.name.clone();
         match &successor.rollout.phase {
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => (successor.rollout.started_at

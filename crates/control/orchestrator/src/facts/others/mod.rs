@@ -23,11 +23,11 @@ pub(crate) mod visitors;
 
 use model::{AwaitedRun, Desired, RevisionStatus, RolloutPhase, Service};
 
-use crate::facts::{Dependencies, Draft, others::relations::is_only_watched, revisions::is_first_deploy};
+use crate::facts::{Dependencies, Facts, others::relations::is_only_watched, revisions::is_first_deploy};
 
 /// Returns the progress of everything that has to happen before a new replica starts.
-pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {
-    let backups = || draft.state.awaited_backups(draft.service);
+pub(crate) fn dependencies(facts: &Facts<'_>) -> Dependencies {
+    let backups = || facts.state.awaited_backups(facts.service);
     let mut ended = backups().filter(|(_, record)| record.requested.is_none());
     if let Some((volume, failure)) =
         ended.find_map(|(volume, record)| Some((volume, record.failure.as_ref()?)))
@@ -38,17 +38,17 @@ pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {
     } else if backups().next().is_some() {
         return Dependencies::Backup;
     }
-    let Some(awaited) = draft.rollout.awaited_run else {
-        return match of_services(draft) {
-            ready @ Dependencies::Ready { .. } => handovers::progress(draft).unwrap_or(ready),
+    let Some(awaited) = facts.rollout.awaited_run else {
+        return match of_services(facts) {
+            ready @ Dependencies::Ready { .. } => handovers::progress(facts).unwrap_or(ready),
             not_ready => not_ready,
         };
     };
     let run = match awaited {
         AwaitedRun::Due => None,
-        AwaitedRun::Created(number) => draft.service.runs.get(number),
+        AwaitedRun::Created(number) => facts.service.runs.get(number),
     };
-    match (of_services(draft), run.and_then(|run| Some((run.label(), run.end.as_ref()?)))) {
+    match (of_services(facts), run.and_then(|run| Some((run.label(), run.end.as_ref()?)))) {
         (Dependencies::Ready { .. }, None) => Dependencies::Run,
         (Dependencies::Ready { .. }, Some((label, end))) => {
             Dependencies::RunFailed { reason: format!("{label} {end}") }
@@ -59,50 +59,50 @@ pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {
 
 /// Returns the progress of the services in `dependsOn`. Only a rollout to a new revision waits for them, including a
 /// paused one, and every run of a job. A rollout with stages waits only until they have begun.
-fn of_services(draft: &Draft<'_>) -> Dependencies {
+fn of_services(facts: &Facts<'_>) -> Dependencies {
     let mut ready_since = None;
-    if stages_have_begun(draft) {
+    if stages_have_begun(facts) {
         return Dependencies::Ready { since: None };
     }
-    match draft.rollout.phase {
-        RolloutPhase::Progressing if store::has_switched(draft.service) => {
+    match facts.rollout.phase {
+        RolloutPhase::Progressing if store::has_switched(facts.service) => {
             return Dependencies::Ready { since: None };
         }
         RolloutPhase::Progressing | RolloutPhase::Paused { .. } => {}
-        RolloutPhase::Completed { .. } if draft.service.spec.is_job() => {}
+        RolloutPhase::Completed { .. } if facts.service.spec.is_job() => {}
         RolloutPhase::RollingBack { .. }
         | RolloutPhase::RolledBack { .. }
         | RolloutPhase::Completed { .. } => return Dependencies::Ready { since: ready_since },
     }
-    for key in draft.service.dependencies() {
+    for key in facts.service.dependencies() {
         // A service cannot be applied without its dependencies, so a missing one was deleted later.
-        let dependency = draft.state.service(&key).filter(|found| found.deleting_since.is_none());
+        let dependency = facts.state.service(&key).filter(|found| found.deleting_since.is_none());
         let Some(dependency) = dependency else {
-            if draft.service.spec.depends_on_optional.contains(&key.name) {
+            if facts.service.spec.depends_on_optional.contains(&key.name) {
                 continue;
             }
             return Dependencies::Failed { service: key.name, reason: "it was deleted".to_owned() };
         };
-        if let Some(since) = early_start::allowed_since(draft, dependency) {
+        if let Some(since) = early_start::allowed_since(facts, dependency) {
             ready_since = ready_since.max(Some(since));
             continue;
         }
         match &dependency.rollout.phase {
             // Its new replicas have all the traffic.
             RolloutPhase::Progressing
-                if store::has_switched(dependency) || is_only_watched(draft.state, dependency) =>
+                if store::has_switched(dependency) || is_only_watched(facts.state, dependency) =>
             {
                 ready_since = ready_since.max(Some(dependency.rollout.progressed_at));
             }
             RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
                 return Dependencies::Awaited { service: key.name };
             }
-            RolloutPhase::Paused { .. } if early_start::may_have_started(draft, dependency) => {
+            RolloutPhase::Paused { .. } if early_start::may_have_started(facts, dependency) => {
                 return Dependencies::Awaited { service: key.name };
             }
             // The new revision of this service may need the new revision of the dependency.
             RolloutPhase::Paused { reason, at, .. } | RolloutPhase::RolledBack { reason, at, .. }
-                if *at >= draft.rollout.started_at || !runs_stable_revision(draft, dependency) =>
+                if *at >= facts.rollout.started_at || !runs_stable_revision(facts, dependency) =>
             {
                 return Dependencies::Failed { service: key.name, reason: reason.clone() };
             }
@@ -111,33 +111,33 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
             | RolloutPhase::RolledBack { at, .. } => ready_since = ready_since.max(Some(*at)),
         }
     }
-    migrations::progress(draft.state, draft.service, ready_since)
+    migrations::progress(facts.state, facts.service, ready_since)
 }
 
-fn stages_have_begun(draft: &Draft<'_>) -> bool {
-    match draft.service.stage() {
+fn stages_have_begun(facts: &Facts<'_>) -> bool {
+    match facts.service.stage() {
         Some((_, stage)) => {
             stage.traffic > 0 || stage.since.is_some() || stage.position > model::StagePosition::FIRST
         }
         // After the last stage, only its replicas are left to show it.
         None => {
-            draft.service.spec.update.strategy.stage(model::StagePosition::FIRST).is_some()
-                && draft.rollout.from.is_some_and(|from| from != draft.target)
-                && draft.replicas().any(|one| one.revision == draft.target && one.desired == Desired::Running)
+            facts.service.spec.update.strategy.stage(model::StagePosition::FIRST).is_some()
+                && facts.rollout.from.is_some_and(|from| from != facts.target)
+                && facts.replicas().any(|one| one.revision == facts.target && one.desired == Desired::Running)
         }
     }
 }
 
-fn runs_stable_revision(draft: &Draft<'_>, service: &Service) -> bool {
-    let revision = draft.state.revision(&service.key, service.revision);
+fn runs_stable_revision(facts: &Facts<'_>, service: &Service) -> bool {
+    let revision = facts.state.revision(&service.key, service.revision);
     let is_failed_job = service.spec.is_job() && service.rollout.awaited_run.is_some();
     !is_failed_job && revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
 }
 
 /// Whether no replica of the target may start, not even in a vacant slot. A revision that already serves is not held
 /// back: filling a slot that lost its replica takes precedence then.
-pub(crate) fn is_held_back(draft: &Draft<'_>) -> bool {
-    let is_new = || draft.rollout.from != Some(draft.target) || !draft.is_stable(draft.target);
-    draft.rollout.awaited_run.is_some()
-        || !draft.may_start() && (is_first_deploy(draft) || draft.rollout.available == 0 && is_new())
+pub(crate) fn is_held_back(facts: &Facts<'_>) -> bool {
+    let is_new = || facts.rollout.from != Some(facts.target) || !facts.is_stable(facts.target);
+    facts.rollout.awaited_run.is_some()
+        || !facts.may_start() && (is_first_deploy(facts) || facts.rollout.available == 0 && is_new())
 }

@@ -4,7 +4,7 @@
 //! that takes a route over does not complete, so its predecessor keeps that. Calls between services are not held.
 //! A service that starts only after a rollout with routes has ended cannot hold that one.
 //!
-//! Start at [`holder`], which needs only the stored state. [`Draft::held`] has its consequence for a plan.
+//! Start at [`holder`], which needs only the stored state. [`Facts::held`] has its consequence for a plan.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use model::{
 };
 use store::State;
 
-use crate::facts::{Draft, Held, RolloutLimits, others::handovers, traffic::has_visitors};
+use crate::facts::{Facts, Held, RolloutLimits, others::handovers, traffic::has_visitors};
 
 /// The time after which a new replica without a node holds no old replicas. It may need their room.
 pub(crate) const PLACEMENT: Millis = Millis::from_secs(2);
@@ -33,16 +33,16 @@ pub fn holder<'a>(state: &'a State, service: &'a Service) -> Option<&'a Service>
 }
 
 /// Returns how the release of a service affects its old replicas.
-pub(crate) fn held(draft: &Draft<'_>) -> Held {
-    let Some(release) = release_with_visitors(draft.state, draft.service) else { return Held::No };
-    match holder(draft.state, draft.service) {
-        Some(other) if other.key == draft.service.key => Held::Until(draft.now),
-        Some(other) if unplaced_since(draft.state, other).is_none_or(|at| draft.now < at + PLACEMENT) => {
+pub(crate) fn held(facts: &Facts<'_>) -> Held {
+    let Some(release) = release_with_visitors(facts.state, facts.service) else { return Held::No };
+    match holder(facts.state, facts.service) {
+        Some(other) if other.key == facts.service.key => Held::Until(facts.now),
+        Some(other) if unplaced_since(facts.state, other).is_none_or(|at| facts.now < at + PLACEMENT) => {
             Held::ByOther
         }
         Some(_) | None => {
-            let progress = changed(draft.state, release).map(|it| it.rollout.progressed_at);
-            progress.filter(|at| *at <= draft.now).max().map_or(Held::No, Held::Until)
+            let progress = changed(facts.state, release).map(|it| it.rollout.progressed_at);
+            progress.filter(|at| *at <= facts.now).max().map_or(Held::No, Held::Until)
         }
     }
 }
@@ -60,11 +60,11 @@ pub fn has_not_replaced(
 }
 
 /// Returns the time until which the first visitors get both revisions, so that errors can still keep all old replicas.
-pub(crate) fn overlap_end(draft: &Draft<'_>) -> Option<Timestamp> {
-    let Held::Until(released_at) = draft.held else { return None };
-    let end = released_at + draft.service.spec.update.min_ready;
-    let old = draft.replicas().filter(|one| one.is_kept() && one.revision != draft.target);
-    (draft.now < end && old.count() >= draft.limits.wanted as usize && has_visitors(draft)).then_some(end)
+pub(crate) fn overlap_end(facts: &Facts<'_>) -> Option<Timestamp> {
+    let Held::Until(released_at) = facts.held else { return None };
+    let end = released_at + facts.service.spec.update.min_ready;
+    let old = facts.replicas().filter(|one| one.is_kept() && one.revision != facts.target);
+    (facts.now < end && old.count() >= facts.limits.wanted as usize && has_visitors(facts)).then_some(end)
 }
 
 /// Returns the atomic release whose rollout of a service can leave its visitors with the old replicas.

@@ -23,8 +23,8 @@ pub(crate) mod moves;
 use model::{StopReason, Timestamp, TransferPurpose};
 
 use crate::{
-    facts::{Draft, Eviction, SlotReplica},
-    steps::slots::members,
+    facts::{Eviction, SlotReplica},
+    steps::{Draft, slots::members},
 };
 
 /// Stops replicas whose drain deadline has passed, and gives up those whose lease has expired.

@@ -6,8 +6,9 @@
 use model::{Mode, NodeId, RolloutPhase, Timestamp};
 
 use crate::{
-    facts::{Draft, Eviction, SlotReplica, replica::healthy_due},
+    facts::{Eviction, SlotReplica, replica::healthy_due},
     judge::failure,
+    steps::Draft,
 };
 
 /// Clears the targets of all moves that cannot succeed.

@@ -2,7 +2,7 @@
 
 use model::{StopReason, WaitingOn};
 
-use crate::facts::{Draft, SlotReplica};
+use crate::{facts::SlotReplica, steps::Draft};
 
 /// Returns the service that takes over routes of this one, while the deletion waits for its rollout.
 pub(crate) fn delete(draft: &mut Draft<'_>) -> Option<WaitingOn> {

@@ -9,7 +9,10 @@
 
 use model::{ContainerFiles, Desired, Millis, Mode, Scheduling, Timestamp};
 
-use crate::facts::{Draft, Eviction, SlotReplica};
+use crate::{
+    facts::{Eviction, SlotReplica},
+    steps::Draft,
+};
 
 /// The time for a reboot, from when the node counts as down. Firmware and checks of disks can take several minutes.
 const REBOOT_TIME: Millis = Millis::from_secs(10 * 60);

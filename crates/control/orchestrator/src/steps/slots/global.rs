@@ -5,9 +5,12 @@
 
 use model::{Desired, IdSource, Slot, StopReason, UpdateOrder};
 
-use crate::facts::{
-    Draft, SlotReplica,
-    wanted::{LeftOut, lacks_room},
+use crate::{
+    facts::{
+        SlotReplica,
+        wanted::{LeftOut, lacks_room},
+    },
+    steps::Draft,
 };
 
 /// Stops the unplaced replicas of nodes that are left out. Only one of the target keeps waiting for an unfit node.

@@ -5,7 +5,7 @@
 
 use model::{Instruction, Operation, Service, StopReason, Timestamp};
 
-use crate::facts::{Draft, SlotReplica};
+use crate::{facts::SlotReplica, steps::Draft};
 
 pub(crate) fn plan(draft: &mut Draft<'_>) {
     if draft.service.resumes && draft.may_start() {

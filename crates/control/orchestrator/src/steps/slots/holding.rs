@@ -11,8 +11,11 @@
 use model::{Desired, Mode, OnFailure, RevisionNumber, RolloutPhase, Slot, Timestamp, UpdateOrder};
 
 use crate::{
-    facts::{Draft, SlotReplica, others::is_held_back, revisions::rollback_target},
-    steps::slots::vacancy::{self, REPLACE_FAILED_AFTER},
+    facts::{SlotReplica, others::is_held_back, revisions::rollback_target},
+    steps::{
+        Draft,
+        slots::vacancy::{self, REPLACE_FAILED_AFTER},
+    },
 };
 
 /// Returns the revision that has to run in a slot in which no old replica is left.

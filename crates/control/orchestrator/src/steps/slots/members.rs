@@ -6,7 +6,10 @@
 
 use model::{Desired, Millis, Slot, Timestamp, TransferPurpose};
 
-use crate::facts::{Draft, Eviction, SlotReplica};
+use crate::{
+    facts::{Eviction, SlotReplica},
+    steps::Draft,
+};
 
 /// The time without readiness after which a member counts as broken. It may then be stopped although others are broken
 /// too, so that a deploy can repair them all.

@@ -5,13 +5,16 @@ use model::{Desired, IdSource, Phase, RolloutPhase, Slot, StopReason, Timestamp}
 
 use crate::{
     facts::{
-        Draft, SlotReplica,
+        SlotReplica,
         replica::{ends, is_new},
     },
     judge::{failure, watch},
-    steps::slots::{
-        holding, members,
-        vacancy::{self, REPLACE_FAILED_AFTER},
+    steps::{
+        Draft,
+        slots::{
+            holding, members,
+            vacancy::{self, REPLACE_FAILED_AFTER},
+        },
     },
 };
 

@@ -4,7 +4,10 @@
 
 use model::{Desired, Mode, OnFailure, Phase, RestartWhen, RolloutPhase, ScriptState};
 
-use crate::facts::{Draft, Eviction, SlotReplica};
+use crate::{
+    facts::{Eviction, SlotReplica},
+    steps::Draft,
+};
 
 pub(crate) fn plan(draft: &mut Draft<'_>) {
     if draft.service.spec.mode != Mode::Replicated {

@@ -15,8 +15,11 @@ use model::{
 };
 
 use crate::{
-    facts::{Draft, SlotReplica, replica::REPORT_DELAY},
-    steps::slots::{halts, members},
+    facts::{SlotReplica, replica::REPORT_DELAY},
+    steps::{
+        Draft,
+        slots::{halts, members},
+    },
 };
 
 /// The time for which a replica stays unhealthy first. The failure of a dependency or its host becomes known meanwhile.

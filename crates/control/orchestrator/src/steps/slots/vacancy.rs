@@ -3,8 +3,8 @@
 use model::{Desired, Millis, Slot, Transfer, UpdateOrder};
 
 use crate::{
-    facts::{Draft, SlotReplica, others::is_held_back},
-    steps::slots::failback,
+    facts::{SlotReplica, others::is_held_back},
+    steps::{Draft, slots::failback},
 };
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a

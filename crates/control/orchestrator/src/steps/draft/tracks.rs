@@ -1,9 +1,12 @@
 //! Tracks: during the stages of a rollout, the replicas of each revision are planned like a service of their own.
 
-use model::{RevisionNumber, Rollout, RolloutPhase, Stage, StageProgress};
+use model::{RevisionNumber, Rollout, RolloutPhase, StageProgress};
 use store::Step;
 
-use crate::facts::{Dependencies, Draft, RolloutLimits, SlotReplica};
+use crate::{
+    facts::{Dependencies, RolloutLimits, SlotReplica},
+    steps::Draft,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Track {
@@ -28,22 +31,16 @@ impl Track {
 }
 
 impl<'a> Draft<'a> {
-    /// Returns the stage after the steps so far, like [`model::Service::stage`].
-    pub(crate) fn stage(&self) -> Option<(Stage, StageProgress)> {
-        let progress = self.rollout.stage.filter(|_| self.target == self.rollout.to)?;
-        Some((self.service.spec.update.strategy.stage(progress.position)?, progress))
-    }
-
     pub(crate) fn set_stage(&mut self, stage: Option<StageProgress>) {
         self.steps.push(Step::Stage(stage));
-        self.rollout.stage = stage;
-        self.rollout.progressed_at = self.now;
+        self.facts.rollout.stage = stage;
+        self.facts.rollout.progressed_at = self.now;
     }
 
     /// Pauses the rollout without marking its revision as failed.
     pub(crate) fn suspend(&mut self) {
         self.steps.push(Step::PauseByUser);
-        self.rollout.phase = RolloutPhase::Paused {
+        self.facts.rollout.phase = RolloutPhase::Paused {
             reason: "by a user".to_owned(),
             at: self.now,
             cause: model::PauseCause::User,
@@ -54,15 +51,15 @@ impl<'a> Draft<'a> {
     pub(crate) fn within<T>(&mut self, track: Track, plan: impl FnOnce(&mut Draft<'a>) -> T) -> T {
         let (target, wanted, limits) = (self.target, self.wanted.clone(), self.limits);
         let mut hidden = Vec::new();
-        self.slots.retain(|_, replicas| {
+        self.facts.slots.retain(|_, replicas| {
             hidden.extend(replicas.extract_if(.., |replica| !track.contains(replica, target)));
             !replicas.is_empty()
         });
         if let Track::New { slots } = track {
-            self.wanted.slots.truncate(slots as usize);
-            self.wanted.size = slots;
+            self.facts.wanted.slots.truncate(slots as usize);
+            self.facts.wanted.size = slots;
         }
-        self.limits = RolloutLimits::of_track(self.service, &self.wanted);
+        self.facts.limits = RolloutLimits::of_track(self.service, &self.wanted);
         self.is_blocked_by_availability = false;
         let at_rest = RolloutPhase::Completed { at: self.now };
         let result = match (track, self.rollout.phase.clone()) {
@@ -74,11 +71,11 @@ impl<'a> Draft<'a> {
                 self.outside_rollout(revision, at_rest, plan)
             }
         };
-        (self.target, self.wanted, self.limits) = (target, wanted, limits);
+        (self.facts.target, self.facts.wanted, self.facts.limits) = (target, wanted, limits);
         for replica in hidden {
-            self.slots.entry(replica.slot).or_default().push(replica);
+            self.facts.slots.entry(replica.slot).or_default().push(replica);
         }
-        for replicas in self.slots.values_mut() {
+        for replicas in self.facts.slots.values_mut() {
             replicas.sort_by_key(|replica| (replica.revision, replica.created_at, replica.id));
         }
         result
@@ -92,11 +89,12 @@ impl<'a> Draft<'a> {
         plan: impl FnOnce(&mut Draft<'a>) -> T,
     ) -> T {
         let ended = Rollout { phase, awaited_run: None, ..self.rollout.clone() };
-        let rollout = std::mem::replace(&mut self.rollout, ended);
-        let dependencies = std::mem::replace(&mut self.dependencies, Dependencies::Ready { since: None });
-        self.target = revision;
+        let rollout = std::mem::replace(&mut self.facts.rollout, ended);
+        let dependencies =
+            std::mem::replace(&mut self.facts.dependencies, Dependencies::Ready { since: None });
+        self.facts.target = revision;
         let result = plan(self);
-        (self.rollout, self.dependencies) = (rollout, dependencies);
+        (self.facts.rollout, self.facts.dependencies) = (rollout, dependencies);
         result
     }
 }
