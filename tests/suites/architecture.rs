@@ -215,7 +215,8 @@ fn imported_modules(code: &str, prefix: &str) -> BTreeSet<String> {
 /// re-exports the name, or else that root. `None` for the items of the parent of an inner folder.
 fn owner(sources: &Path, name: &str) -> Option<String> {
     if !sources.ends_with("src") {
-        return sources.join(name).with_extension("rs").exists().then(|| name.to_owned());
+        let module = sources.join(name);
+        return (module.with_extension("rs").exists() || module.is_dir()).then(|| name.to_owned());
     }
     for statement in code(&sources.join("lib.rs")).split(';') {
         let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_');
@@ -265,7 +266,7 @@ fn imports_between(folder: &Path, prefix: &str) -> BTreeSet<(String, String)> {
 }
 
 #[test]
-fn modules_of_cli_and_agent_have_no_import_cycle() {
+fn modules_of_cli_agent_and_orchestrator_have_no_import_cycle() {
     let mut cycles = BTreeMap::new();
     for (name, prefix) in [
         ("user/cli/src", "crate::"),
@@ -273,6 +274,8 @@ fn modules_of_cli_and_agent_have_no_import_cycle() {
         ("node/agent_core/src", "crate::"),
         ("node/agent/src", "crate::"),
         ("node/agent/src/host", "host::"),
+        ("control/orchestrator/src/steps", "steps::"),
+        ("control/orchestrator/src/steps/slots", "slots::"),
     ] {
         let mut imports = imports_between(&crates().join(name), prefix);
         assert!(!imports.is_empty(), "no imports were found in {name}");
@@ -307,6 +310,16 @@ fn modules_of_the_server_import_only_those_that_follow_them_in_its_header() {
     let upward = imports.iter().filter(|(from, to)| position(to) < position(from));
     let upward = Vec::from_iter(upward.map(|(from, to)| format!("{from} imports {to}")));
     assert!(upward.is_empty(), "these imports are against the order in server/src/lib.rs: {upward:#?}");
+}
+
+#[test]
+fn layers_of_the_orchestrator_import_only_earlier_ones() {
+    const LAYERS: [&str; 5] = ["facts", "judge", "steps", "explain", "lib"];
+    let imports = imports_between(&crates().join("control/orchestrator/src"), "crate::");
+    assert!(imports.contains(&("judge".to_owned(), "facts".to_owned())), "no imports were found");
+    let position = |module: &str| LAYERS.iter().position(|layer| *layer == module).expect("a layer");
+    let upward = Vec::from_iter(imports.iter().filter(|(from, to)| position(from) < position(to)));
+    assert!(upward.is_empty(), "these imports are against the order {LAYERS:?}: {upward:?}");
 }
 
 /// Returns a file and those that it names with `#[path]`, which can belong to another crate.
