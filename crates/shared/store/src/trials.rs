@@ -1,4 +1,4 @@
-//! The trial requests of rollouts, with their answers. `orchestrator::failure::trial` decides about them.
+//! The trial requests of rollouts, with their answers. `orchestrator::facts::trial` decides about them.
 
 use imbl::OrdMap;
 use model::{ReplicaId, RevisionNumber, Service, ServiceKey, Timestamp, TrialAnswer};

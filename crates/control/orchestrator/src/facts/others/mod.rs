@@ -10,7 +10,8 @@
 //! Exits of a command that does not exist or cannot be executed are never tolerated.
 //!
 //! `dependsOn` states the order explicitly: no new replica starts before the rollouts of those services have ended.
-//! The exceptions are in `early_start` and `watch`. `migrations` and `handovers` add the waits that a release implies.
+//! The exceptions are in `early_start` and `judge::watch`. `migrations`, `handovers` and `visitors` add the waits that a
+//! release implies.
 //!
 //! Start at [`dependencies`].
 
