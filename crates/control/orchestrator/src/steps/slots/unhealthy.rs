@@ -4,8 +4,8 @@
 //! in Swarm, unless its files may be the only copy of data. A repair that does not help is repeated after a growing pause,
 //! because the cause may have been an outage of another service.
 //!
-//! Only unready replicas are repaired, one at a time. The events of earlier repairs determine the backoff, so a new leader
-//! continues it.
+//! Only unready replicas are repaired, one at a time, and each gets its turn. The events of earlier repairs determine the
+//! backoff, so a new leader continues it.
 
 use std::collections::BTreeSet;
 
@@ -44,10 +44,11 @@ pub(crate) fn repair(draft: &mut Draft<'_>) -> Option<Timestamp> {
     if !is_at_rest || halts::end_of_signal(draft).is_some() {
         return None;
     }
-    let candidates = draft.replicas().filter_map(|replica| Hung::of(draft, replica));
+    let candidates = Vec::from_iter(draft.replicas().filter_map(|replica| Hung::of(draft, replica)));
     let (due, hung) = candidates
-        .filter_map(|hung| Some((hung.due.max(turn(draft, &hung)?), hung)))
-        .min_by_key(|(due, _)| *due)?;
+        .iter()
+        .filter_map(|hung| Some((hung.due.max(turn(draft, hung, &candidates)?), hung)))
+        .min_by_key(|(due, hung)| (*due, hung.repaired_at))?;
     // Indirect dependencies do not trigger a plan when they change.
     let Some(undisturbed_since) = dependencies_work_since(draft) else { return Some(draft.now + GRACE) };
     let due = due.max(undisturbed_since + hung.next_check);
@@ -58,8 +59,8 @@ pub(crate) fn repair(draft: &mut Draft<'_>) -> Option<Timestamp> {
         return Some(draft.now + GRACE);
     }
     match hung.remedy {
-        Remedy::Restart => draft.restart_unhealthy(hung.replica.slot, hung.reason),
-        Remedy::Replace => draft.replace_unhealthy(&hung.replica, hung.reason),
+        Remedy::Restart => draft.restart_unhealthy(hung.replica.slot, hung.reason.clone()),
+        Remedy::Replace => draft.replace_unhealthy(&hung.replica, hung.reason.clone()),
     }
     None
 }
@@ -73,8 +74,11 @@ struct Hung<'a> {
     due: Timestamp,
     /// The time within which its check would show a recovery.
     next_check: Millis,
+    /// The time of the last repair of its slot.
+    repaired_at: Option<Timestamp>,
 }
 
+#[derive(PartialEq, Eq)]
 enum Remedy {
     Restart,
     Replace,
@@ -121,9 +125,7 @@ impl<'a> Hung<'a> {
             true => started + deadline,
             false => started + checks.max(GRACE) + first_start(seen),
         };
-        // Routes could not fall back to a successor, which has never been ready.
-        let is_needed = draft.service.spec.fail_open && !draft.replicas().any(SlotReplica::is_ready);
-        let is_replaceable = may_replace(draft.service, template) && !is_needed;
+        let is_replaceable = may_replace(draft.service, template) && !is_needed(draft, replica);
         let (remedy, due) = match unhealthy_since {
             Some(since) => (Remedy::Restart, after_backoff(since)),
             None if was_restarted && is_replaceable && replica.was_ever_ready() => {
@@ -141,7 +143,14 @@ impl<'a> Hung<'a> {
         let waits =
             [needed_until(draft, seen, slow_since, grace), is_busy.then(|| slow_since + LONGEST_REQUEST)];
         let due = waits.into_iter().flatten().fold(due.max(node.since + next_check), Ord::max);
-        Some(Hung { replica: *replica, remedy, reason, due, next_check })
+        Some(Hung {
+            replica: *replica,
+            remedy,
+            reason,
+            due,
+            next_check,
+            repaired_at: repairs.first().copied(),
+        })
     }
 }
 
@@ -164,6 +173,16 @@ fn needed_until(
     let relieved =
         draft.replicas().filter(|other| other.is_ready()).filter_map(|other| other.observed?.ready_since);
     relieved.map(|since| since + grace).chain([busy]).chain(given_up).min()
+}
+
+/// Whether routes may need a replica, because none is ready. They cannot fall back to a successor, which has never been
+/// ready. So one of several replicas is replaced, and the others stay until that has helped: the cause may be an outage.
+fn is_needed(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
+    let others = || draft.replicas().filter(|other| other.is_kept() && other.id != replica.id);
+    let is_fallback =
+        |other: &SlotReplica<'_>| !other.is_node_silent && other.is_live() && other.was_ever_ready();
+    let may_be_tried = others().any(is_fallback) && others().all(SlotReplica::was_ever_ready);
+    draft.service.spec.fail_open && !others().any(SlotReplica::is_ready) && !may_be_tried
 }
 
 /// Returns the time that a replica has needed to become ready for the first time.
@@ -207,7 +226,9 @@ fn earlier_repairs(draft: &Draft<'_>, slot: Slot) -> Vec<Timestamp> {
 }
 
 /// Returns the time at which the last instruction has had its effect. `None` while nodes still carry it out.
-fn turn(draft: &Draft<'_>, hung: &Hung<'_>) -> Option<Timestamp> {
+///
+/// A further restart of the same slot waits as long as those of the other `candidates`, or it would always precede them.
+fn turn(draft: &Draft<'_>, hung: &Hung<'_>, candidates: &[Hung<'_>]) -> Option<Timestamp> {
     let last = draft.service.instruction;
     let mut reachable = draft.replicas().filter(|replica| replica.is_kept() && !replica.is_node_silent);
     if reachable.any(|replica| replica.observed.is_some_and(|seen| seen.instruction.number < last.number)) {
@@ -215,10 +236,10 @@ fn turn(draft: &Draft<'_>, hung: &Hung<'_>) -> Option<Timestamp> {
     }
     // The number is the time of the instruction, which is in the future after the clock was set back.
     let given_at = Some(Timestamp(last.number)).filter(|at| *at <= draft.now).unwrap_or_default();
+    let keeps_turn = hung.remedy == Remedy::Replace || candidates.len() == 1;
     let wait = match last.slot {
-        Some(slot) if slot == hung.replica.slot || draft.slot(slot).iter().any(SlotReplica::is_ready) => {
-            Millis::ZERO
-        }
+        Some(slot) if slot == hung.replica.slot && keeps_turn => Millis::ZERO,
+        Some(slot) if draft.slot(slot).iter().any(SlotReplica::is_ready) => Millis::ZERO,
         Some(_) => draft.service.spec.update.healthy_deadline,
         None => hung.next_check,
     };
