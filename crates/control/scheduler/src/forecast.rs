@@ -4,9 +4,11 @@
 //! while that frees resources. Attempts and stopping replicas do not count, because they end by themselves. A forecast
 //! that would take too long reports only the replicas that it has examined.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{AwaitedRun, Mode, NodeId, Replica, Service, ServiceKey, Slot, Unplaceable, UpdateOrder};
+use model::{
+    AwaitedRun, Mode, NodeId, Replica, Service, ServiceKey, Slot, StagePosition, Unplaceable, UpdateOrder,
+};
 use store::{Observations, State};
 
 use crate::{
@@ -65,8 +67,8 @@ pub fn forecast<'a>(
     changes: &[ChangedService<'a>],
 ) -> BTreeMap<ServiceKey, Vec<Unfit>> {
     let inputs = Inputs::new(state, observed, Occupants::Lasting);
-    let budget = MAX_VISITS / inputs.nodes.len().max(10);
-    let mut forecast = Forecast { state, observed, board: Board::new(inputs.node_views()), budget };
+    let mut forecast = Forecast::new(state, observed, &inputs);
+    let budget = forecast.budget;
     let (mut needs, mut probes) = (Vec::new(), Vec::<Pending>::new());
     let mut groups = Groups::default();
     for change in changes {
@@ -104,6 +106,26 @@ pub fn forecast<'a>(
     unfit
 }
 
+/// Returns the services whose next deploy would find no room, once all `services` have the replicas that they want. It
+/// assumes that a deploy changes no reservation.
+pub fn without_room_to_deploy<'a>(
+    state: &'a State,
+    observed: &'a Observations,
+    services: &[ChangedService<'a>],
+) -> BTreeSet<ServiceKey> {
+    let inputs = Inputs::new(state, observed, Occupants::Lasting);
+    let mut forecast = Forecast::new(state, observed, &inputs);
+    let with_next = services.iter().filter_map(|it| Some((it, inputs.next_replica(it.service)?)));
+    let with_next = Vec::from_iter(with_next.take(forecast.budget));
+    let mut needs = Vec::new();
+    for (change, next) in &with_next {
+        forecast.add_needs(change, next, &mut needs);
+    }
+    forecast.place(needs);
+    let blocked = with_next.iter().filter(|(change, next)| !forecast.can_deploy(change, next));
+    blocked.map(|(change, _)| change.service.key.clone()).collect()
+}
+
 /// Returns a replica that needs a node without keeping it: an attempt of a job, a `preDeploy` command, or any replica
 /// of a global service without an eligible node.
 fn probe(change: &ChangedService<'_>, next: &Pending) -> Option<Pending> {
@@ -124,11 +146,10 @@ fn probe(change: &ChangedService<'_>, next: &Pending) -> Option<Pending> {
     }
 }
 
-/// Returns the number of slots that have two replicas in the last stage of the rollout.
-fn staged_slots(change: &ChangedService<'_>) -> u32 {
+/// Returns the number of slots that have two replicas in the last stage of a rollout that is at the stage `from`.
+fn staged_slots(change: &ChangedService<'_>, from: StagePosition) -> u32 {
     let strategy = &change.service.spec.update.strategy;
-    let Some((_, progress)) = change.service.stage() else { return 0 };
-    let last = std::iter::successors(Some(progress.position), |position| Some(position.next()))
+    let last = std::iter::successors(Some(from), |position| Some(position.next()))
         .map_while(|position| strategy.stage(position))
         .last();
     last.map_or(0, |stage| (change.slots.len() as u32 * u32::from(stage.replicas)).div_ceil(100))
@@ -150,6 +171,33 @@ fn add(groups: &mut Vec<Unfit>, pending: &Pending, reason: Unplaceable) {
 }
 
 impl<'a> Forecast<'a> {
+    fn new(state: &'a State, observed: &'a Observations, inputs: &Inputs<'_>) -> Forecast<'a> {
+        let budget = MAX_VISITS / inputs.nodes.len().max(10);
+        Forecast { state, observed, board: Board::new(inputs.node_views()), budget }
+    }
+
+    /// Whether the nodes can take what a deploy runs beside the present replicas: an attempt, one new replica, one on each
+    /// node of a global service, or those of the last stage.
+    fn can_deploy(&mut self, change: &ChangedService<'_>, next: &Pending) -> bool {
+        let spec = &change.service.spec;
+        let has_run = spec.is_job() || !spec.template.pre_deploy.is_empty();
+        if has_run && self.board.best(&Pending { is_counted: false, ..next.clone() }, |_, _| true).is_err() {
+            return false;
+        }
+        if change.order == UpdateOrder::StopFirst {
+            return true;
+        }
+        let successors = change.slots.iter().map(|&(slot, target)| Pending { slot, target, ..next.clone() });
+        let staged = staged_slots(change, StagePosition::FIRST) as usize;
+        if staged > 1 {
+            let decisions =
+                Board::new(self.board.nodes().to_vec()).place_all(&Vec::from_iter(successors.take(staged)));
+            return decisions.iter().all(|decision| matches!(decision, Decision::Placed { .. }));
+        }
+        let count = if spec.mode == Mode::Global { change.slots.len() } else { 1 };
+        successors.take(count).all(|successor| self.board.best(&successor, |_, _| true).is_ok())
+    }
+
     /// Adds the slots that need a new replica, and releases the replicas that stop without a successor.
     fn add_needs(&mut self, change: &ChangedService<'a>, next: &Pending, needs: &mut Vec<Need<'a>>) {
         let service = change.service;
@@ -159,7 +207,7 @@ impl<'a> Forecast<'a> {
         for (replica, node) in serving(self.state, &service.key) {
             present.entry(replica.slot).or_default().push((replica, node));
         }
-        let staged = staged_slots(change);
+        let staged = service.stage().map_or(0, |(_, progress)| staged_slots(change, progress.position));
         for &(slot, target) in &change.slots {
             let mut predecessors = present.remove(&slot).unwrap_or_default();
             let stays = |one: &Replica| one.revision == service.revision && !misplaced.contains(&one.id);

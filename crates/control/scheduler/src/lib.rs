@@ -50,7 +50,7 @@ use model::{
 use board::Board;
 pub use elsewhere::{UnfitUser, fits_partly, fits_without_pull, place_elsewhere, unfit};
 pub use filter::merge;
-pub use forecast::{ChangedService, Unfit, forecast};
+pub use forecast::{ChangedService, Unfit, forecast, without_room_to_deploy};
 pub use groups::NewGroup;
 pub use host_ports::{HeldPorts, HostPorts};
 pub use ineligible::{Ineligible, fails_to_pull};

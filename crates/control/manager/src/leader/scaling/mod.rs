@@ -1,7 +1,7 @@
 //! Chooses the number of replicas of the services whose `scale` has a signal.
 //!
 //! - A service grows at once to its measured need, as far as its range, its namespace and the nodes allow. Replicas
-//!   without a node would fail the next rollout.
+//!   without a node would fail the next rollout. So would those that take the room for the next deploy of any service.
 //! - It shrinks to its highest need of the last five minutes. While a measurement is missing, the present number counts
 //!   as needed. A new leader therefore shrinks nothing for five minutes.
 //! - Only changes of the number enter the log.
@@ -222,6 +222,12 @@ impl<C: Codec> Manager<C> {
             let unfit = scheduler::forecast(state, &self.observed, changed.as_slice()).remove(&service.key);
             unfit.unwrap_or_default()
         };
+        let undeployable = |state: &State| {
+            let services = state.services().filter(|it| it.deleting_since.is_none());
+            let services = Vec::from_iter(services.map(|it| self.changed_service(state, it)));
+            scheduler::without_room_to_deploy(state, &self.observed, &services)
+        };
+        let undeployable_before = undeployable(before);
         let waiting: u32 = unfit(before).iter().map(|it| it.count).sum();
         let obstacle = |replicas: u32| {
             let (mut after, scaled) = (before.clone(), Scaled { replicas, reason: String::new() });
@@ -231,7 +237,12 @@ impl<C: Codec> Manager<C> {
             }
             let unfit = unfit(&after);
             let grows = unfit.iter().map(|it| it.count).sum::<u32>() > waiting;
-            unfit.last().filter(|_| grows).map(|it| format!("no more fit: {}", it.reason))
+            if grows {
+                return unfit.last().map(|it| format!("no more fit: {}", it.reason));
+            }
+            // The problem names no service, because its readers may not see those of other namespaces.
+            let takes_room = !undeployable(&after).is_subset(&undeployable_before);
+            takes_room.then(|| "the remaining room on the nodes is needed for deploys".to_owned())
         };
         if obstacle(wanted).is_none() {
             return (wanted, None);
