@@ -61,10 +61,12 @@ pub enum Action {
         kind: HookKind,
         hooks: Vec<Hook>,
     },
-    /// Send the stop signal.
+    /// Send the stop signal. `SignalObserved` may follow.
     Signal {
         id: ContainerId,
         signal: StopSignal,
+        /// The time for which the entrypoint may go on preparing, so that its commands get no signal.
+        preparation: model::Millis,
     },
     /// Send a signal to the program, which does not have to end.
     Notify {
@@ -270,7 +272,7 @@ impl fmt::Display for Action {
                 address.map_or(Ok(()), |address| write!(f, " at {address}"))
             }
             Action::StartContainer { id, .. } => write!(f, "start {id}"),
-            Action::Signal { id, signal } => write!(f, "signal {id} {signal}"),
+            Action::Signal { id, signal, preparation: _ } => write!(f, "signal {id} {signal}"),
             Action::RunHooks { id, kind, .. } => write!(f, "run {kind} of {id}"),
             Action::Kill { id } => write!(f, "kill {id}"),
             Action::Probe { id, kind, target, timeout } => {

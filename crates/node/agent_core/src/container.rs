@@ -1,10 +1,10 @@
 //! Starts and restarts of a replica's containers, and the consequences of their exits.
 
-use model::{Exit, ExitCause, Millis, Phase, RestartWhen, Stop, Timestamp};
+use model::{Exit, ExitCause, Millis, Phase, Protocol, RestartWhen, Stop, Timestamp};
 
 use crate::{
     action::{Action, ContainerExit, SIGTERM, StopSignal},
-    event::{ActionError, Fault, ProbeKind, Started},
+    event::{ActionError, Fault, ProbeKind, SignalEffect, Started},
     probes::Prober,
     record::ContainerStage,
     replica::{Effects, Ending, EndingReason, Live, Replica, Role},
@@ -169,9 +169,36 @@ impl Replica {
             Some(number) => StopSignal::Number(number),
             None => StopSignal::OfImage(spec.image.clone()),
         };
-        out.actions.push(Action::Signal { id: self.container_id(index), signal });
-        let kill_at = now + self.stop_grace();
-        self.live[index].ending = Some(Ending { kill_at, killed: false, reason });
+        let grace = self.stop_grace();
+        let preparation = self.preparation_left(index, now).min(grace);
+        out.actions.push(Action::Signal { id: self.container_id(index), signal, preparation });
+        self.live[index].ending = Some(Ending { preparation, ..Ending::new(now + grace, reason) });
+    }
+
+    /// Returns how long the entrypoint of a container may still be preparing: a young replica does not listen yet,
+    /// although it is a server or has new data. A signal could leave a database half initialized, or half migrated.
+    fn preparation_left(&self, index: usize, now: Timestamp) -> Millis {
+        let ContainerStage::Running { since, .. } = self.record.containers[index].stage else {
+            return Millis::ZERO;
+        };
+        let assignment = &self.record.assignment;
+        let is_server =
+            self.is_server || assignment.template.ports.iter().any(|port| port.protocol == Protocol::Tcp);
+        let has_new_data = assignment.initializes && !assignment.volumes.is_empty();
+        let is_preparing =
+            (is_server || has_new_data) && !self.live[index].ports.is_any_open && !self.is_attempt();
+        if is_preparing { (since + restart::STARTING).since(now) } else { Millis::ZERO }
+    }
+
+    /// The grace period of a program begins when it gets its signal, so a withheld one postpones SIGKILL.
+    pub(super) fn signal_observed(&mut self, index: usize, effect: SignalEffect) {
+        let Some(ending) = self.live[index].ending.as_mut().filter(|ending| !ending.killed) else { return };
+        ending.is_ignored = effect == SignalEffect::Ignored;
+        if effect == SignalEffect::Withheld {
+            let preparation = std::mem::take(&mut ending.preparation);
+            ending.kill_at = ending.kill_at + preparation;
+            self.added_grace = self.added_grace.max(preparation);
+        }
     }
 
     pub(super) fn kill_if_due(&mut self, index: usize, now: Timestamp, out: &mut Effects) {

@@ -36,6 +36,8 @@ pub enum Event {
     Started { id: ContainerId, result: Result<Started, ActionError> },
     /// The first process of a container ended, and with it all others inside.
     Exited { id: ContainerId, exit: Exit },
+    /// The effect of `Signal` has changed. It is [`SignalEffect::Handled`] before the first such event.
+    SignalObserved { id: ContainerId, effect: SignalEffect },
     /// The number of times that a running container has reached its resource limits.
     LimitHits { id: ContainerId, reached: LimitHits },
     /// The amount of data that a running container has written outside its mounts and volumes.
@@ -117,6 +119,16 @@ pub enum GateState {
     Closed,
 }
 
+/// How the programs of a container have taken the stop signal so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SignalEffect {
+    Handled,
+    /// No program shows a sign of handling it.
+    Ignored,
+    /// They have not got it yet, because a shell may be preparing their start.
+    Withheld,
+}
+
 /// The listening ports of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ports {
@@ -146,6 +158,7 @@ impl Event {
             Event::Prepared { .. }
             | Event::Started { .. }
             | Event::Exited { .. }
+            | Event::SignalObserved { .. }
             | Event::LimitHits { .. }
             | Event::StorageMeasured { .. }
             | Event::VolumesCompared { .. }
@@ -181,6 +194,7 @@ impl Event {
             Event::Prepared { .. } => "prepared",
             Event::Started { .. } => "started",
             Event::Exited { .. } => "exited",
+            Event::SignalObserved { .. } => "signal observed",
             Event::LimitHits { .. } => "limits reached",
             Event::StorageMeasured { .. } => "storage measured",
             Event::VolumesCompared { .. } => "volumes compared",

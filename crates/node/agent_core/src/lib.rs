@@ -63,7 +63,7 @@ pub use action::{
 pub use endpoints::ServiceEndpoints;
 pub use event::{
     ActionError, ContainerStatus, Event, Fault, GateState, Inventory, Ports, Prepared, ProbeFailure,
-    ProbeKind, Sample, ShutdownReason, Started,
+    ProbeKind, Sample, ShutdownReason, SignalEffect, Started,
 };
 pub use file_access::FileAccess;
 pub use id::{ContainerId, ContainerIdError};
@@ -298,6 +298,9 @@ impl Core {
                 }
                 self.with_container(&id, out, |r, index, out| r.exited(now, index, exit, out))
             }
+            Event::SignalObserved { id, effect } => {
+                self.with_container(&id, out, |r, index, _| r.signal_observed(index, effect))
+            }
             Event::LimitHits { id, reached } => {
                 self.with_container(&id, out, |r, index, _| r.live[index].limits = reached)
             }
@@ -410,6 +413,7 @@ impl Core {
         }
         replica.other_writer = other_writer;
         replica.awaits_policies = self.balancer.lacks_confinement(replica);
+        replica.is_server = self.balancer.listens(&replica.record.assignment.service);
         replica.routed_host = self.balancer.routed_host(&replica.record.assignment.service);
         replica.step(now, shutdown, self.lease, out);
         replica.last_balanced != Some(replica.balance_state())

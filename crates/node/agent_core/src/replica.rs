@@ -7,8 +7,8 @@
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 
 use model::{
-    Bytes, ContainerSpec, Desired, HookKind, LimitHits, Name, Observed, ObservedIpv6, Phase, ReplicaId,
-    RevisionNumber, Sleep, Timestamp,
+    Bytes, ContainerSpec, Desired, HookKind, LimitHits, Millis, Name, Observed, ObservedIpv6, Phase,
+    ReplicaId, RevisionNumber, Sleep, Timestamp,
 };
 
 use crate::{
@@ -32,11 +32,15 @@ pub(super) struct Replica {
     pub(super) registration: Registration,
     /// Whether the directory has listed the service, so that others know its name.
     pub(super) is_listed: bool,
+    /// See [`model::ListedService::listens`].
+    pub(super) is_server: bool,
     /// The name that its HTTP probes ask for.
     pub(super) routed_host: Option<model::HostName>,
     pub(super) drain: Drain,
     /// Whether the proxy of this node has removed the replica, and still has requests to it.
     pub(super) has_proxy_requests: bool,
+    /// The time by which the present stop is longer than its grace period, because an entrypoint was preparing.
+    pub(super) added_grace: Millis,
     pub(super) cleaning: Attempts,
     /// Whether the last cleanup was ordered for a replica that was to start again.
     pub(super) cleaning_keeps_volumes: bool,
@@ -147,6 +151,15 @@ pub(super) struct Ending {
     pub(super) kill_at: Timestamp,
     pub(super) killed: bool,
     pub(super) reason: EndingReason,
+    /// The time that is added to the grace period if the signal is withheld.
+    pub(super) preparation: Millis,
+    pub(super) is_ignored: bool,
+}
+
+impl Ending {
+    pub(super) fn new(kill_at: Timestamp, reason: EndingReason) -> Ending {
+        Ending { kill_at, killed: false, reason, preparation: Millis::ZERO, is_ignored: false }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -300,9 +313,11 @@ impl Replica {
             sandbox: Sandbox::Missing(Attempts::Idle),
             registration: Registration::Absent,
             is_listed: false,
+            is_server: false,
             routed_host: None,
             drain: Drain::NotRequested,
             has_proxy_requests: false,
+            added_grace: Millis::ZERO,
             cleaning: Attempts::Idle,
             cleaning_keeps_volumes: false,
             freezing: Attempts::Idle,

@@ -21,7 +21,7 @@ const STARTUP: Backoff =
 const SERVED: Millis = Millis::from_secs(5);
 
 /// The time after its first start in which a replica counts as starting: the default of `healthyDeadline`.
-const STARTING: Millis = Millis::from_secs(300);
+pub(super) const STARTING: Millis = Millis::from_secs(300);
 
 /// Returns the pause before restart number `streak` since the last healthy period.
 pub(super) fn pause(record: &Record, streak: u32, now: Timestamp) -> Millis {

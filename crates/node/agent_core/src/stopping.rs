@@ -165,8 +165,11 @@ impl Replica {
             )
         };
         let Some(last) = (0..self.record.containers.len()).rev().find(is_left) else { return true };
+        if self.record.ending_since.is_none() || self.is_being_killed() {
+            self.added_grace = Millis::ZERO;
+        }
         let since = *self.record.ending_since.get_or_insert(now);
-        let grace_ends = since + self.stop_grace();
+        let grace_ends = since + self.stop_grace() + self.added_grace;
         let deadline = self.permission.kill_at().map_or(grace_ends, |at| at.min(grace_ends));
         let runs =
             |index: usize| matches!(self.record.containers[index].stage, ContainerStage::Running { .. });
@@ -187,7 +190,7 @@ impl Replica {
         match &mut self.live[index].ending {
             Some(ending) if !ending.killed => ending.kill_at = ending.kill_at.min(deadline),
             ending @ None if runs && deadline <= now => {
-                *ending = Some(Ending { kill_at: deadline, killed: false, reason: EndingReason::Stop });
+                *ending = Some(Ending::new(deadline, EndingReason::Stop));
             }
             Some(_) | None => {}
         }

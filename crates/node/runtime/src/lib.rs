@@ -79,4 +79,4 @@ pub use runtime::{
     Started, Status,
 };
 pub use start::prepare::open_beneath;
-pub use stop::{Stop, StopLook};
+pub use stop::{Stop, StopEffect, StopLook};

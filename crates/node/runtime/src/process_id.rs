@@ -67,6 +67,8 @@ pub(crate) struct Stat {
     /// Whether the process has ended and was not reaped yet. A process is no zombie if only its first thread has ended.
     pub(crate) is_zombie: bool,
     pub(crate) parent: i32,
+    /// The process group.
+    pub(crate) group: i32,
     pub(crate) start: u64,
 }
 
@@ -84,6 +86,7 @@ impl Stat {
         Some(Stat {
             is_zombie: matches!(*fields.first()?, "Z" | "X") && threads <= 1,
             parent: fields.get(1)?.parse().ok()?,
+            group: fields.get(2)?.parse().ok()?,
             start: fields.get(19)?.parse().ok()?,
         })
     }
@@ -127,7 +130,7 @@ mod tests {
             format!("7 (a) b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 1234 0 0")
         };
         for (state, threads, is_zombie) in [("R", 1, false), ("Z", 1, true), ("Z", 2, false)] {
-            let expected = Stat { is_zombie, parent: 5, start: 1234 };
+            let expected = Stat { is_zombie, parent: 5, group: 7, start: 1234 };
             assert_eq!(Stat::parse(&text(state, threads)), Some(expected), "{state} with {threads} threads");
         }
         assert_eq!(Stat::parse("7 (a) R 5"), None);

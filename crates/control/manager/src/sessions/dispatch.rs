@@ -169,7 +169,11 @@ fn assignment(
         membership.set_variables(Arc::make_mut(&mut template));
     }
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
-    let data_age = check_timing(state, replica).and_then(|_| data_age(state, replica));
+    let data_age = if check_timing(state, replica).is_some() || !replica.volumes.is_empty() {
+        data_age(state, replica)
+    } else {
+        None
+    };
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),
         check_timing: check_timing(state, replica).cloned().unwrap_or_default(),

@@ -197,7 +197,9 @@ impl WorkerContext {
                 }
             }
             Action::Restrict { replica, restriction } => self.restrict(replica, restriction).await,
-            Action::Signal { id, signal } => stop::request(&self.host, id, signal).await,
+            Action::Signal { id, signal, preparation } => {
+                stop::request(&self.host, id, signal, preparation, &self.events).await
+            }
             Action::Await { id, condition } => {
                 drop(tokio::spawn(ports::wait(self.host.clone(), id, condition, self.events.clone())))
             }

@@ -5,13 +5,15 @@
 
 use std::{io, time::Duration};
 
-use agent_core::{ContainerId, StopSignal};
+use agent_core::{ContainerId, Event, SignalEffect, StopSignal};
 use error_chain::chain;
-use runtime::{Error, Stop, StopLook};
+use model::Millis;
+use runtime::{Error, Stop, StopEffect, StopLook};
 use tokio::{io::Interest, time::timeout};
 
 use crate::{
     async_fd,
+    event::{EventSender, LoopEvent},
     host::Host,
     tasks::{blocking, spawn_contained},
 };
@@ -19,17 +21,23 @@ use crate::{
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sends the stop signal. A separate task handles the rest of the stop.
-pub(crate) async fn request(host: &Host, id: ContainerId, signal: StopSignal) {
+pub(crate) async fn request(
+    host: &Host,
+    id: ContainerId,
+    signal: StopSignal,
+    preparation: Millis,
+    events: &EventSender,
+) {
     let (at, target) = (host.clone(), id.clone());
     let result = blocking(move || {
-        let stop = at.stop(&target, &signal)?;
+        let stop = at.stop(&target, &signal, Duration::from_millis(preparation.0))?;
         Ok::<_, BoxError>(check(stop)?)
     });
     match result.await.map_err(Into::into).flatten() {
         Ok((stop, first_check)) => {
-            let host = host.clone();
+            let events = events.clone();
             spawn_contained(async move {
-                if let Err(error) = follow(&host, &id, stop, first_check).await {
+                if let Err(error) = follow(&id, stop, first_check, &events).await {
                     warn(&id, &*error);
                 }
             });
@@ -44,25 +52,33 @@ fn check(mut stop: Stop) -> io::Result<(Stop, StopLook)> {
     Ok((stop, found))
 }
 
-async fn follow(host: &Host, id: &ContainerId, mut stop: Stop, mut found: StopLook) -> Result<(), BoxError> {
+async fn follow(
+    id: &ContainerId,
+    mut stop: Stop,
+    mut found: StopLook,
+    events: &EventSender,
+) -> Result<(), BoxError> {
     /// Longer than any grace period.
     const NO_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
-    loop {
-        match found {
-            StopLook::Ended => return Ok(()),
-            StopLook::Stuck => {
-                let (host, id) = (host.clone(), id.clone());
-                return Ok(blocking(move || host.kill(&id)).await??);
-            }
-            StopLook::Going { again_in } => {
-                let readable = async_fd::watch(&stop, Interest::READABLE)?;
-                if let Ok(ready) = timeout(again_in.unwrap_or(NO_TIMEOUT), readable.readable()).await {
-                    drop(ready?);
-                }
-            }
+    let mut reported = StopEffect::Handled;
+    while let StopLook::Going { again_in, effect } = found {
+        if std::mem::replace(&mut reported, effect) != effect {
+            let effect = match effect {
+                StopEffect::Handled => SignalEffect::Handled,
+                StopEffect::Ignored => SignalEffect::Ignored,
+                StopEffect::Withheld => SignalEffect::Withheld,
+            };
+            // Fails only while the agent ends.
+            let _ = events.send(LoopEvent::Core(Event::SignalObserved { id: id.clone(), effect }));
         }
+        let readable = async_fd::watch(&stop, Interest::READABLE)?;
+        if let Ok(ready) = timeout(again_in.unwrap_or(NO_TIMEOUT), readable.readable()).await {
+            drop(ready?);
+        }
+        drop(readable);
         (stop, found) = blocking(move || check(stop)).await??;
     }
+    Ok(())
 }
 
 fn has_ended(error: &(dyn std::error::Error + 'static)) -> bool {

@@ -164,12 +164,21 @@ impl Runtime {
 
     /// Starts a graceful stop with this signal, which is sent by the first [`Stop::look`]. The caller kills the
     /// container after `grace`. A repeated stop continues the first one, so that no process gets the signal twice.
-    pub fn stop(&self, id: &ContainerId, signal: i32, grace: Duration) -> Result<Stop, Error> {
+    ///
+    /// For the time of `preparation`, a shell's commands get no signal. If the stop reports that
+    /// ([`crate::StopEffect::Withheld`]), the caller adds this time to the grace period.
+    pub fn stop(
+        &self,
+        id: &ContainerId,
+        signal: i32,
+        grace: Duration,
+        preparation: Duration,
+    ) -> Result<Stop, Error> {
         check_signal(id, signal)?;
         let State { first, groups, init_waits, boot, .. } = self.known(id)?;
         let first = first.filter(|_| boot == self.inner.context.boot);
         let first = first.ok_or_else(|| Error::NotRunning(id.clone()))?;
-        let target = Target { grace, run_dir: self.run_dir(id), groups, first, init_waits };
+        let target = Target { grace, preparation, run_dir: self.run_dir(id), groups, first, init_waits };
         let stop = Stop::begin(target, signal).map_err(|source| Error::of(id, source))?;
         stop.ok_or_else(|| Error::NotRunning(id.clone()))
     }

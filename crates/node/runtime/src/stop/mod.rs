@@ -2,12 +2,11 @@
 //! to end.
 //!
 //! `rules.rs` decides based on the data of `processes.rs`, and this file executes the decisions. Callers run
-//! [`Stop::look`] whenever the stop is readable, and kill the container after the grace period. There is no polling:
-//! the stop becomes readable when a signalled process has ended.
+//! [`Stop::look`] whenever the stop is readable, and kill the container after the grace period. The stop becomes
+//! readable when a signalled process has ended.
 
 mod processes;
 mod rules;
-mod script;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +21,9 @@ use crate::cgroup::Groups;
 use crate::process_id::{ProcessId, has_ended};
 use crate::record;
 use crate::sys;
-use rules::{First, Next, Progress, Rules, Tree};
+use processes::Tree;
+pub use rules::StopEffect;
+use rules::{First, Next, Progress, Rules, Timing};
 
 /// The signal that announces a stop to wharf's init; also defined in `keeper/init.rs`.
 const STOP_BEGINS: i32 = 64;
@@ -34,6 +35,7 @@ const FILE: &str = "stop";
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) grace: Duration,
+    pub(crate) preparation: Duration,
     pub(crate) run_dir: PathBuf,
     pub(crate) groups: Groups,
     pub(crate) first: ProcessId,
@@ -45,9 +47,7 @@ pub(crate) struct Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopLook {
     /// Call it again when the stop is readable, or after this time if there is one.
-    Going { again_in: Option<Duration> },
-    /// No remaining process can end by itself: kill the container.
-    Stuck,
+    Going { again_in: Option<Duration>, effect: StopEffect },
     /// The container has ended.
     Ended,
 }
@@ -57,6 +57,8 @@ pub enum StopLook {
 pub struct Stop {
     target: Target,
     rules: Rules,
+    /// The progress in the run directory.
+    saved: Option<Progress>,
     begun: Instant,
     first: OwnedFd,
     ended: OwnedFd,
@@ -71,17 +73,17 @@ impl Stop {
         if target.init_waits {
             sys::send_signal(first.as_fd(), STOP_BEGINS)?;
         }
-        let job_wait_ms = target.grace.as_millis() as u64 / 2;
-        let rules = match read_progress(&target.run_dir)? {
-            Some(progress) if progress.first == target.first => Rules::resume(progress, job_wait_ms),
-            Some(_) | None => match new_progress(&target, signal)? {
-                Some(progress) => Rules::begin(progress, job_wait_ms),
-                None => return Ok(None),
-            },
+        let saved = read_progress(&target.run_dir)?.filter(|progress| progress.first == target.first);
+        let progress = if saved.is_some() { saved.clone() } else { new_progress(&target, signal)? };
+        let Some(progress) = progress else { return Ok(None) };
+        let timing = Timing {
+            preparation_ms: target.preparation.as_millis() as u64,
+            patience_ms: target.grace.as_millis() as u64 / 2,
         };
+        let rules = Rules::new(progress, timing);
         let ended = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&ended, &first, epoll::EventData::new_u64(0), epoll::EventFlags::IN)?;
-        Ok(Some(Stop { target, rules, begun: Instant::now(), first, ended, watched: BTreeMap::new() }))
+        Ok(Some(Stop { target, rules, saved, begun: Instant::now(), first, ended, watched: BTreeMap::new() }))
     }
 
     /// Sends the stop signal to the processes that should get it now.
@@ -90,36 +92,27 @@ impl Stop {
             return Ok(StopLook::Ended);
         }
         let now_ms = self.begun.elapsed().as_millis() as u64;
-        let before = self.rules.progress.clone();
         let pids = self.target.groups.processes()?;
-        let tree = processes::tree(&self.target.first, &pids, before.signal)?;
-        let Next { suspend, signal, terminate, abort, resume, kill, again_at_ms } =
-            self.rules.look(now_ms, &tree);
-        if self.rules.progress != before {
+        let tree = processes::tree(&self.target.first, &pids, self.rules.progress.signal)?;
+        let Next { signals, effect, again_at_ms } = self.rules.look(now_ms, &tree);
+        if self.saved.as_ref() != Some(&self.rules.progress) {
             // Written before the signals are sent: a repeated signal can cause damage, whereas a missing one only costs
             // time.
             record::replace(&self.target.run_dir, FILE, &self.rules.progress)?;
+            self.saved = Some(self.rules.progress.clone());
         }
         // A frozen process could not use its grace period.
         self.target.groups.thaw()?;
-        for (receivers, number) in [
-            (suspend, libc::SIGSTOP),
-            (signal, before.signal),
-            (terminate, libc::SIGTERM),
-            (abort, libc::SIGKILL),
-            (resume, libc::SIGCONT),
-        ] {
-            for id in receivers {
-                if let Some(process) = id.open()? {
-                    sys::send_signal(process.as_fd(), number)?;
-                }
+        for (id, signal) in signals {
+            if let Some(process) = id.open()? {
+                sys::send_signal(process.as_fd(), signal)?;
             }
         }
         let again_in = match self.watch(&tree)? {
             true => again_at_ms.map(|at| Duration::from_millis(at.saturating_sub(now_ms))),
             false => Some(Duration::ZERO),
         };
-        Ok(if kill { StopLook::Stuck } else { StopLook::Going { again_in } })
+        Ok(StopLook::Going { again_in, effect })
     }
 
     /// Watches all processes whose end may require further steps. Returns `false` if one has just ended.

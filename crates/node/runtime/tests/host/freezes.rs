@@ -83,7 +83,7 @@ fn a_freeze_ends_at_its_limit_without_its_caller(host: &Host) {
 fn stops_and_kills_end_a_freeze(host: &Host) {
     let (stopped, killed) = (Writer::start(host), Writer::start(host));
     let freeze = host.runtime.freeze(&[stopped.id.clone(), killed.id.clone()], DEADLINE * 10).unwrap();
-    host.runtime.stop(&stopped.id, libc::SIGTERM, DEADLINE).unwrap().look().unwrap();
+    host.runtime.stop(&stopped.id, libc::SIGTERM, DEADLINE, Duration::ZERO).unwrap().look().unwrap();
     assert_eq!(host.wait(&stopped.id).ending, Ending::Code(3));
     assert!(matches!(freeze.check(), Err(FreezeError::Thawed(id)) if id == stopped.id));
     host.runtime.kill(&killed.id).unwrap();

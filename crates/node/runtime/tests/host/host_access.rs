@@ -68,7 +68,8 @@ fn all_processes_end_without_a_pid_namespace(host: &Host) {
 fn daemons_get_the_stop_signal(host: &Host) {
     let daemon = "trap \"sleep 0.1; echo done; exit\" TERM; echo $$; while :; do sleep 0.02; done";
     let (request, _) = start_with_host_pids(host, &format!("(setsid sh -c '{daemon}' &); exec sleep 1000"));
-    let mut stop = host.runtime.stop(&request.id, libc::SIGTERM, Duration::from_secs(20)).unwrap();
+    let mut stop =
+        host.runtime.stop(&request.id, libc::SIGTERM, Duration::from_secs(20), Duration::ZERO).unwrap();
     await_some("the end", || (stop.look().unwrap() == StopLook::Ended).then_some(()));
     let (record, log) = host.finish(&request);
     assert_eq!(record.ending, Ending::Signal(libc::SIGTERM));

@@ -179,14 +179,24 @@ impl Host {
     }
 
     /// Starts the graceful stop of a container; see [`runtime::Stop`].
-    pub(crate) fn stop(&self, id: &ContainerId, signal: &StopSignal) -> Result<runtime::Stop, BoxError> {
+    pub(crate) fn stop(
+        &self,
+        id: &ContainerId,
+        signal: &StopSignal,
+        preparation: Duration,
+    ) -> Result<runtime::Stop, BoxError> {
         let number = match signal {
             StopSignal::Number(number) => *number,
             StopSignal::OfImage(_) => self.image_signal(id),
         };
         // The default of manifests, for a replica of an earlier agent that could not be loaded.
         let grace_ms = self.sandbox(id.replica).map_or(10_000, |sandbox| sandbox.template.stop_grace.0);
-        Ok(self.runtime.stop(&runtime_id(id)?, i32::from(number), Duration::from_millis(grace_ms))?)
+        Ok(self.runtime.stop(
+            &runtime_id(id)?,
+            i32::from(number),
+            Duration::from_millis(grace_ms),
+            preparation,
+        )?)
     }
 
     fn image_signal(&self, id: &ContainerId) -> u8 {
