@@ -87,7 +87,7 @@ pub fn run_exec(args: &Args) -> ! {
     execute(args, failure, 2)
 }
 
-fn execute(args: &Args, failure: i32, path_at: usize) -> ! {
+pub fn execute(args: &Args, failure: i32, path_at: usize) -> ! {
     match args.get(path_at) {
         Some(path) => {
             let error = sys::execute(path, args.rest(path_at + 1), args.environment());
@@ -100,7 +100,7 @@ fn execute(args: &Args, failure: i32, path_at: usize) -> ! {
 
 /// Reports an error, with the beginning of the program, which shows why a script cannot be executed. `program` comes
 /// from the argument vector, so it is null-terminated.
-fn tell(failure: i32, error: isize, program: Option<&'static [u8]>) {
+pub fn tell(failure: i32, error: isize, program: Option<&'static [u8]>) {
     /// The kernel reads this much to find the interpreter. Source: execve(2).
     const HEAD_BYTES: usize = 256;
     const AT_FDCWD: i32 = -100;

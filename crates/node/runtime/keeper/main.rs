@@ -1,10 +1,11 @@
 //! The small static program that stays with a container as its shim, and that enters it as init.
 //!
-//! It runs under four names, which select the mode:
+//! It runs under five names, which select the mode:
 //!
 //! * `wharf-keeper`: outside the container, parent of its first process; start reading in `keep.rs`.
 //! * `wharf-init`: PID 1 inside the container; see `init.rs`.
 //! * `wharf-exec`: inside the container; executes the application at once.
+//! * `wharf-reaper`: inside a container without wharf's init; the parent of an added command; see `reaper.rs`.
 //! * `wharf-freezer`: outside the containers, while they are frozen; see `freezer.rs`.
 //!
 //! It uses no libc, no allocator and no threads, so only a few pages are resident. The program is executed from a
@@ -21,6 +22,7 @@ mod keep;
 mod log;
 mod memory;
 mod orphans;
+mod reaper;
 mod sys;
 mod text;
 
@@ -32,6 +34,7 @@ fn run(args: Args) -> ! {
         Some(b"wharf-keeper") => keep::run(&args),
         Some(b"wharf-init") => init::run(&args),
         Some(b"wharf-exec") => init::run_exec(&args),
+        Some(b"wharf-reaper") => reaper::run(&args),
         Some(b"wharf-freezer") => freezer::run(&args),
         _ => sys::exit(64),
     }

@@ -81,6 +81,15 @@ impl Args {
         unsafe { self.argv.add(if index > self.count { self.count } else { index }) }
     }
 
+    /// Removes the arguments from `index` on from the command line that `ps` shows.
+    pub fn erase_from(&self, index: usize) {
+        for at in index..self.count {
+            let length = self.get(at).map_or(0, <[u8]>::len);
+            // SAFETY: the argument has this length and is on the stack, and its earlier slices are no longer used.
+            unsafe { (*self.argv.add(at)).cast_mut().write_bytes(0, length) }
+        }
+    }
+
     pub fn environment(&self) -> *const *const u8 {
         self.envp
     }
@@ -103,6 +112,7 @@ numbers! {
     CLOSE 3 57
     LSEEK 8 62
     RT_SIGPROCMASK 14 135
+    IOCTL 16 29
     PREAD64 17 67
     SETITIMER 38 103
     GETPID 39 172
@@ -113,6 +123,7 @@ numbers! {
     FCNTL 72 25
     FSYNC 74 82
     FTRUNCATE 77 46
+    SETSID 112 157
     RT_SIGTIMEDWAIT 128 137
     PRCTL 157 167
     CLOCK_GETTIME 228 113
@@ -167,6 +178,7 @@ pub const O_APPEND: u32 = 0o2000;
 pub const O_CLOEXEC: u32 = 0o2000000;
 pub const SIGKILL: i32 = 9;
 pub const SIGCHLD: i32 = 17;
+pub const SIGCONT: i32 = 18;
 pub const WNOHANG: u32 = 1;
 pub const POLLIN: i16 = 1;
 
@@ -320,6 +332,11 @@ pub fn next_signal() -> Received {
     }
 }
 
+/// Waits for this signal; it must be blocked.
+pub fn await_signal(signal: i32) {
+    while take_signal(1 << (signal - 1), core::ptr::null()).is_none() {}
+}
+
 /// Returns this signal if it is pending; it must be blocked.
 pub fn pending_signal(signal: i32) -> Option<Received> {
     take_signal(1 << (signal - 1), &Time { seconds: 0, nanos: 0 })
@@ -371,4 +388,22 @@ pub fn set_name(name: &[u8]) {
 pub fn adopt_orphans() {
     const PR_SET_CHILD_SUBREAPER: usize = 36;
     syscall!(PRCTL, PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0);
+}
+
+/// Keeps other processes of the same user from tracing this one, and from opening its descriptors.
+pub fn forbid_tracing() {
+    const PR_SET_DUMPABLE: usize = 4;
+    syscall!(PRCTL, PR_SET_DUMPABLE, 0, 0, 0, 0);
+}
+
+pub fn signal_at_end_of_parent(signal: i32) {
+    const PR_SET_PDEATHSIG: usize = 1;
+    syscall!(PRCTL, PR_SET_PDEATHSIG, signal, 0, 0, 0);
+}
+
+/// Starts a session. If the standard input is a terminal, it becomes the controlling one.
+pub fn lead_session() {
+    const TIOCSCTTY: usize = 0x540e;
+    syscall!(SETSID, 0);
+    syscall!(IOCTL, 0, TIOCSCTTY, 0);
 }

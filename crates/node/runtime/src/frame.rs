@@ -67,6 +67,8 @@ pub(crate) enum Reply {
     /// Includes the terminal's master, if a terminal was requested.
     ExecStarted {
         pid: i32,
+        /// The signal to that process which kills the command.
+        kill_signal: i32,
     },
     /// The raw wait status.
     ExecEnded {

@@ -12,6 +12,8 @@
 //!   of its first process, and the writer of its log and its exit status. The launcher's fork that has started a
 //!   container becomes its keeper, and depends on no other process from then on.
 //! * **init** (`keeper/init.rs`) is PID 1 in the container, if requested: it reaps orphans and forwards signals.
+//! * A **reaper** (`keeper/reaper.rs`) is the parent of each command that is added to a container without init. It
+//!   adopts the command's orphans, so that the main program never gets a child that it has not started.
 //!
 //! The state of a container is in its run directory (`record.rs`). The caller may be killed at any moment, and its
 //! successor finds all containers there, running or ended.
@@ -75,8 +77,8 @@ pub use request::{
     TerminalSize, Trial,
 };
 pub use runtime::{
-    Config, Container, Error, Exec, ExecStatus, ExitWatch, ForkError, LauncherWatch, Runtime, StartError,
-    Started, Status,
+    Config, Container, Error, Exec, ExecSignals, ExecStatus, ExitWatch, ForkError, LauncherWatch, Runtime,
+    StartError, Started, Status,
 };
 pub use start::prepare::open_beneath;
 pub use stop::{Stop, StopEffect, StopLook};

@@ -12,7 +12,7 @@ mod watches;
 
 pub use container::{Container, Status};
 pub use errors::{Error, ForkError, StartError};
-pub use exec::{Exec, ExecStatus};
+pub use exec::{Exec, ExecSignals, ExecStatus};
 pub use watches::{ExitWatch, LauncherWatch};
 
 use std::fs;
@@ -147,7 +147,9 @@ impl Runtime {
         let plan = ExecPlan { id: request.id.clone(), process, terminal, task };
         let reply = self.send(Request::Exec(Box::new(plan)), Vec::new(), &fds)?;
         match frame::receive_reply(reply.as_fd())? {
-            Some((Reply::ExecStarted { pid }, fds)) => Exec::new(pid, reply, fds).ok_or(StartError::Lost),
+            Some((Reply::ExecStarted { pid, kill_signal }, fds)) => {
+                Exec::new(pid, kill_signal, reply, fds).ok_or(StartError::Lost)
+            }
             Some((Reply::Failed(refusal), _)) => Err(StartError::refused(refusal, &request.id)),
             Some(_) | None => Err(self.lost()),
         }

@@ -197,7 +197,7 @@ async fn forward_input(
     mut input: Option<mpsc::Sender<bytes::Bytes>>,
 ) -> Result<ExecStatus, StreamError> {
     let resizes = command.tty.as_ref().and_then(|tty| tty.try_clone().ok());
-    let process = command.pidfd().map_err(|error| StreamError::Failed(error.to_string()))?;
+    let signals = command.signals();
     let outbound = stream.sender();
     let ended = exec::wait(command);
     tokio::pin!(ended);
@@ -219,9 +219,9 @@ async fn forward_input(
             }
             Input::StdinClosed(_) => input = None,
             Input::Signal(number) => {
-                if let Some(signal) = rustix::process::Signal::from_named_raw(number.cast_signed()) {
-                    // Fails if the command has ended.
-                    let _ = rustix::process::pidfd_send_signal(&process, signal);
+                if rustix::process::Signal::from_named_raw(number.cast_signed()).is_some() {
+                    // The exit status follows in any case.
+                    let _ = signals.send(number.cast_signed());
                 }
             }
             Input::Resize(size) => {

@@ -54,11 +54,16 @@ impl ChildGroup {
         }
     }
 
-    pub(crate) fn kill(&self) -> io::Result<()> {
+    fn kill(&self) -> io::Result<()> {
         match self.version {
             Version::V1 => kill::kill_each(&self.path),
             Version::V2 => kill::kill_group(&self.path),
         }
+    }
+
+    /// Kills all processes but one.
+    pub(crate) fn kill_except(&self, spared: i32) -> io::Result<()> {
+        kill::kill_each_except(&self.path, Some(spared))
     }
 
     /// Removes the group. Fails if it has processes.

@@ -74,11 +74,15 @@ pub(super) fn is_gone(error: &io::Error) -> bool {
 
 /// Kills the processes of a group one by one, until it has no new processes.
 pub(super) fn kill_each(group: &Path) -> io::Result<()> {
+    kill_each_except(group, None)
+}
+
+pub(super) fn kill_each_except(group: &Path, spared: Option<i32>) -> io::Result<()> {
     let open = |pid: &i32| {
         let pidfd = rustix::process::pidfd_open(Pid::from_raw(*pid)?, PidfdFlags::empty()).ok()?;
         Some((*pid, pidfd))
     };
-    let mut signalled = BTreeSet::new();
+    let mut signalled = BTreeSet::from_iter(spared);
     loop {
         let fresh: Vec<_> = members(group)?.difference(&signalled).filter_map(open).collect();
         // A pid that is in the group after its pidfd was opened belongs to the opened process, even if the number was

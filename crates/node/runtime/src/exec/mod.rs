@@ -8,6 +8,7 @@
 //! its handle, because nothing else would track them. Neither holds for [`ExecTask::IndependentProgram`].
 
 mod files;
+mod process;
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -16,8 +17,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use oci_spec::runtime::LinuxNamespaceType;
-use rustix::event::{PollFd, PollFlags};
-use rustix::process::{Signal, WaitOptions};
+use rustix::pipe::PipeFlags;
 use rustix::thread::{Gid, Uid};
 
 use crate::cgroup::ChildGroup;
@@ -27,25 +27,29 @@ use crate::launcher::Context;
 use crate::plan::{Plan, ProcessPlan};
 use crate::record::State;
 use crate::start::child::unshare;
-use crate::start::process::{self, Entry};
+use crate::start::process::{Entry, become_application, raise_own_limits};
 use crate::start::{sync, terminal};
 use crate::sys::{self, Cloned};
+use process::Added;
 
 /// Runs the process to its end, and reports its start and its end to the caller.
 pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply: &OwnedFd) -> ! {
     match launch(context, plan, stdio) {
-        Ok(Launched { child, terminal, group, container }) => {
-            let pid = child.pid.as_raw_nonzero().get();
-            let fds: Vec<_> = [&child.pidfd].into_iter().chain(&terminal).map(AsFd::as_fd).collect();
-            let sent = frame::send_reply(reply.as_fd(), &Reply::ExecStarted { pid }, &fds);
+        Ok(Launched { added, terminal, container }) => {
+            let (pid, kill_signal) = (added.child.pid.as_raw_nonzero().get(), added.kill_signal());
+            let fds: Vec<_> = [&added.child.pidfd].into_iter().chain(&terminal).map(AsFd::as_fd).collect();
+            if frame::send_reply(reply.as_fd(), &Reply::ExecStarted { pid, kill_signal }, &fds).is_err() {
+                added.kill();
+            }
             drop(terminal);
             let is_independent = matches!(plan.task, ExecTask::IndependentProgram);
             let lifelines = Vec::from_iter((!is_independent).then_some(reply).into_iter().chain(&container));
-            let status = supervise(&child, group.as_ref(), &lifelines, sent.is_ok());
-            // A group that cannot be removed now is removed with the container.
-            let _left = group
-                .map_or(Ok(()), |group| if is_independent { group.remove_if_empty() } else { group.end() });
+            let status = added.await_command(&lifelines);
+            if !is_independent {
+                added.kill();
+            }
             let _ignored = frame::send_reply(reply.as_fd(), &Reply::ExecEnded { status }, &[]);
+            added.remove();
         }
         Err(refusal) => {
             // The caller may have given up, and needs no reply then.
@@ -55,36 +59,11 @@ pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply
     sys::exit_now(0)
 }
 
-/// Waits for the process. Kills it with all its descendants as soon as one of the `lifelines` is readable: the caller is
-/// gone, or the container has ended.
-fn supervise(child: &Cloned, group: Option<&ChildGroup>, lifelines: &[&OwnedFd], mut is_wanted: bool) -> i32 {
-    loop {
-        if !is_wanted {
-            // The processes may have ended already.
-            let _dead = rustix::process::pidfd_send_signal(&child.pidfd, Signal::KILL);
-            let _all_dead = group.map_or(Ok(()), ChildGroup::kill);
-        }
-        let mut wait = vec![PollFd::new(&child.pidfd, PollFlags::IN)];
-        if is_wanted {
-            wait.extend(lifelines.iter().map(|fd| PollFd::new(*fd, PollFlags::IN)));
-        }
-        if rustix::event::poll(&mut wait, None).is_err() {
-            continue; // Interrupted; every other error would be our bug, and the loop sees the same state again.
-        }
-        if !wait[0].revents().is_empty() {
-            let ended = rustix::process::waitpid(Some(child.pid), WaitOptions::empty());
-            return ended.ok().flatten().map_or(0, |(_, status)| status.as_raw());
-        }
-        is_wanted = is_wanted && wait[1..].iter().all(|fd| fd.revents().is_empty());
-    }
-}
-
 /// A process that was added to the container.
 struct Launched {
-    child: Cloned,
+    added: Added,
     /// The terminal's master, if a terminal was requested.
     terminal: Option<OwnedFd>,
-    group: Option<ChildGroup>,
     /// The container's first process, if the kernel does not end the added process with it.
     container: Option<OwnedFd>,
 }
@@ -118,36 +97,49 @@ struct Inside {
 
 impl Inside {
     fn launch(&self, context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>) -> Result<Launched, Failure> {
-        let may_outlive =
+        let is_among_host_pids =
             matches!(plan.task, ExecTask::Files(_)) || self.container.namespaces.has_host_pids();
-        let container = may_outlive.then(|| self.target.try_clone()).transpose();
+        let container = is_among_host_pids.then(|| self.target.try_clone()).transpose();
         let container = container.at(Step::Namespaces, "descriptor")?;
         // The group of an independent program can outlast this fork, whose pid a later one may get.
         let kind = if matches!(plan.task, ExecTask::IndependentProgram) { "independent" } else { "exec" };
+        let (ours, theirs) = frame::packet_pair().at(Step::Namespaces, "socket pair")?;
+        // wharf's init and that of the host adopt orphans without harm.
+        let needs_reaper = !is_among_host_pids && !self.container.init;
+        let pipe = needs_reaper.then(|| rustix::pipe::pipe_with(PipeFlags::CLOEXEC)).transpose();
+        let (report, reporting) = pipe.at(Step::Namespaces, "report pipe")?.unzip();
+        let entry = reporting.map_or(Entry::Direct, |report| Entry::Reaper { report });
         let group = self.state.groups.add(&format!("{kind}-{}", std::process::id()))?;
-        match self.launch_in(group.as_ref(), context, plan, stdio) {
-            Ok((child, terminal)) => Ok(Launched { child, terminal, group, container }),
+        let child =
+            self.clone_into(group.as_ref(), context, plan, stdio, entry, theirs).inspect_err(|_| {
+                let _left = group.as_ref().map(ChildGroup::remove_if_empty);
+            })?;
+        let added = Added { child, report, group };
+        match sync::await_exec(&ours, &plan.process.argv[0]) {
+            Ok(terminal) => Ok(Launched { added, terminal, container }),
             Err(failure) => {
-                let _left = group.map_or(Ok(()), |group| group.end());
+                added.kill();
+                added.remove();
                 Err(failure)
             }
         }
     }
 
-    fn launch_in(
+    fn clone_into(
         &self,
         added: Option<&ChildGroup>,
         context: &Context,
         plan: &ExecPlan,
         stdio: Vec<OwnedFd>,
-    ) -> Result<(Cloned, Option<OwnedFd>), Failure> {
+        entry: Entry,
+        channel: OwnedFd,
+    ) -> Result<Cloned, Failure> {
         let process = restrict_capabilities(&self.container, &plan.process);
-        process::raise_own_limits(&process.rlimits);
+        raise_own_limits(&process.rlimits);
         let mut tasks_files = self.state.groups.tasks_files()?;
         // This group is inside one of the others, so it is entered last.
         tasks_files.extend(added.map(ChildGroup::tasks_file).transpose()?.flatten());
         let group = added.map(ChildGroup::unified_dir).transpose()?.flatten();
-        let (ours, theirs) = frame::packet_pair().at(Step::Namespaces, "socket pair")?;
         // Joining a PID namespace affects only children. Other namespaces take effect at once, so the child joins them
         // itself.
         if !matches!(plan.task, ExecTask::Files(_)) {
@@ -155,20 +147,12 @@ impl Inside {
         }
         let cloned = sys::clone3(0, group.as_ref().map(AsFd::as_fd)).at(Step::Namespaces, "clone")?;
         let Some(child) = cloned else {
-            drop(ours);
-            let given = Inherited { tasks_files, stdio, channel: theirs };
-            let Err(failure) = self.enter(context, plan, &process, &given);
+            let given = Inherited { tasks_files, stdio, channel };
+            let Err(failure) = self.enter(context, plan, &process, &given, entry);
             sync::send_failure(&given.channel, &failure);
             sys::exit_now(1)
         };
-        drop((theirs, stdio));
-        match sync::await_exec(&ours, &process.argv[0]) {
-            Ok(terminal) => Ok((child, terminal)),
-            Err(failure) => {
-                give_up(&child);
-                Err(failure)
-            }
-        }
+        Ok(child)
     }
 
     /// Whether the container is ending, which makes an exec fail in many ways: the namespaces are gone, no pid is
@@ -179,12 +163,6 @@ impl Inside {
         // If this cannot be determined, the failure is reported as it is.
         sys::wait_readable(self.target.as_fd(), CONTAINER_END_WAIT_MS).unwrap_or(false)
     }
-}
-
-fn give_up(child: &Cloned) {
-    // The process may have ended already, and its exit code adds nothing to the failure.
-    let _dead = rustix::process::pidfd_send_signal(&child.pidfd, Signal::KILL);
-    let _reaped = rustix::process::waitpid(Some(child.pid), WaitOptions::empty());
 }
 
 fn read_plan(run_dir: &Path) -> Result<Option<(Plan, Vec<u8>)>, Failure> {
@@ -240,6 +218,7 @@ impl Inside {
         plan: &ExecPlan,
         process: &ProcessPlan,
         given: &Inherited,
+        entry: Entry,
     ) -> Result<Infallible, Failure> {
         sys::prctl(libc::PR_SET_DUMPABLE, 0).at(Step::Namespaces, "dumpable")?;
         sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
@@ -269,10 +248,10 @@ impl Inside {
             return files::perform(operation, &process, plain_stdio(&given.stdio)?, &given.channel);
         }
         let stdio = match plan.terminal {
-            Some((rows, columns)) => terminal::open(&given.channel, rows, columns, process)?,
+            Some((rows, columns)) => terminal::open(&given.channel, rows, columns, process, &entry)?,
             None => plain_stdio(&given.stdio)?,
         };
-        process::become_application(process, &self.seccomp, stdio, Entry::Direct, &given.channel)
+        become_application(process, &self.seccomp, stdio, entry, &given.channel)
     }
 }
 

@@ -2,23 +2,39 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
-use rustix::process::Signal;
 use rustix::termios::Winsize;
 
 use crate::frame::{self, Reply};
 use crate::request::TerminalSize;
+use crate::sys;
 
 /// A running process. Dropping the handle kills it, unless [`crate::Runtime::exec_independent`] has started it.
 #[derive(Debug)]
 pub struct Exec {
-    /// The pid in the host's PID namespace.
+    /// The pid of the process or its reaper, in the host's PID namespace.
     pub pid: i32,
     /// The terminal's master, if a terminal was requested.
     pub tty: Option<OwnedFd>,
-    process: OwnedFd,
+    signals: ExecSignals,
     reply: OwnedFd,
     status: Option<ExecStatus>,
+}
+
+/// Sends signals to the process, also while another task waits for its exit.
+#[derive(Clone, Debug)]
+pub struct ExecSignals {
+    process: Arc<OwnedFd>,
+    kill_signal: i32,
+}
+
+impl ExecSignals {
+    /// Succeeds if the process has ended.
+    pub fn send(&self, signal: i32) -> io::Result<()> {
+        let signal = if signal == libc::SIGKILL { self.kill_signal } else { signal };
+        sys::send_signal(self.process.as_fd(), signal).map(drop)
+    }
 }
 
 /// The exit status of the process.
@@ -30,10 +46,10 @@ pub enum ExecStatus {
 
 impl Exec {
     /// Creates the handle from the descriptors that the launcher sends: the pidfd, then the terminal.
-    pub(super) fn new(pid: i32, reply: OwnedFd, fds: Vec<OwnedFd>) -> Option<Exec> {
+    pub(super) fn new(pid: i32, kill_signal: i32, reply: OwnedFd, fds: Vec<OwnedFd>) -> Option<Exec> {
         let mut fds = fds.into_iter();
-        let process = fds.next()?;
-        Some(Exec { pid, tty: fds.next(), process, reply, status: None })
+        let signals = ExecSignals { process: Arc::new(fds.next()?), kill_signal };
+        Some(Exec { pid, tty: fds.next(), signals, reply, status: None })
     }
 
     /// Waits for the exit status. Does not block once the handle is readable.
@@ -50,17 +66,8 @@ impl Exec {
         Ok(status)
     }
 
-    /// Returns a pidfd of the process, for signals while another task waits for its exit.
-    pub fn pidfd(&self) -> io::Result<OwnedFd> {
-        self.process.try_clone()
-    }
-
-    /// Sends SIGKILL; succeeds if the process has ended.
-    pub fn kill(&self) -> io::Result<()> {
-        match rustix::process::pidfd_send_signal(&self.process, Signal::KILL) {
-            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+    pub fn signals(&self) -> ExecSignals {
+        self.signals.clone()
     }
 
     /// Sets the size of the terminal; does nothing without a terminal.

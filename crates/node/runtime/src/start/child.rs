@@ -97,7 +97,7 @@ fn set_up(context: &Context, plan: &Plan, seccomp: &[u8], given: Inherited) -> R
         None => Entry::Direct,
     };
     let mut stdio = match plan.terminal {
-        true => terminal::open(&sync, terminal::LOG_ROWS, terminal::LOG_COLUMNS, &plan.process)?,
+        true => terminal::open(&sync, terminal::LOG_ROWS, terminal::LOG_COLUMNS, &plan.process, &entry)?,
         false => [stdin, pipes.stdout.1, pipes.stderr.1],
     };
     if plan.init && plan.process.argv[0] == crate::IDLE_PROGRAM {

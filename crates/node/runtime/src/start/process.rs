@@ -19,6 +19,8 @@ use crate::{keeper, sys};
 pub(crate) enum Entry {
     /// Stays as PID 1, and reports the application's exit status through this pipe.
     Init { report: OwnedFd },
+    /// Stays as the parent of the application and of its orphans, and reports in the same way.
+    Reaper { report: OwnedFd },
     /// Executes the application at once.
     Direct,
 }
@@ -53,13 +55,13 @@ pub(crate) fn become_application(
     sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64).at(Step::Namespaces, "parent death signal")?;
     let path = match entry {
         Entry::Init { .. } if plan.argv[0] == crate::IDLE_PROGRAM => String::new(),
-        Entry::Init { .. } | Entry::Direct => resolve(&plan.argv[0], &plan.env)?,
+        Entry::Init { .. } | Entry::Reaper { .. } | Entry::Direct => resolve(&plan.argv[0], &plan.env)?,
     };
     let (argv, envp) = arguments(plan, &path, &entry, channel)?;
     move_stdio(stdio).at(Step::Exec, "stdio")?;
     sys::close_all_on_exec().at(Step::Exec, "close descriptors")?;
     keep_open(channel).at(Step::Exec, "setup channel")?;
-    if let Entry::Init { report } = &entry {
+    if let Entry::Init { report } | Entry::Reaper { report } = &entry {
         keep_open(report).at(Step::Exec, "report pipe")?;
     }
     sync::send_ready(channel)?;
@@ -84,6 +86,7 @@ fn arguments(plan: &ProcessPlan, path: &str, entry: &Entry, channel: &OwnedFd) -
     let channel = channel.as_raw_fd().to_string();
     let head = match entry {
         Entry::Init { report } => vec!["wharf-init".to_owned(), channel, report.as_raw_fd().to_string()],
+        Entry::Reaper { report } => vec!["wharf-reaper".to_owned(), channel, report.as_raw_fd().to_string()],
         Entry::Direct => vec!["wharf-exec".to_owned(), channel],
     };
     let texts = head.into_iter().chain([path.to_owned()]).chain(plan.argv.iter().cloned());

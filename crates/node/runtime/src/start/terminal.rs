@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use rustix::fs::{FileType, Gid, Mode, OFlags, Uid};
 use rustix::termios::Winsize;
 
-use super::sync;
+use super::{process::Entry, sync};
 use crate::failure::{At, Failure, Step};
 use crate::plan::ProcessPlan;
 use crate::sys;
@@ -21,12 +21,14 @@ const DEVPTS_MAGIC: u64 = 0x1cd1;
 pub(super) const LOG_ROWS: u16 = 24;
 pub(super) const LOG_COLUMNS: u16 = 80;
 
-/// Creates a terminal, sends its master through the channel, and makes it the controlling terminal of this session.
+/// Creates a terminal, and sends its master through the channel. It becomes the controlling terminal of this session,
+/// unless a reaper follows, whose command starts its own.
 pub(crate) fn open(
     channel: &OwnedFd,
     rows: u16,
     columns: u16,
     process: &ProcessPlan,
+    entry: &Entry,
 ) -> Result<[OwnedFd; 3], Failure> {
     let subject = "/dev/pts/ptmx";
     let master = open_master().at(Step::Terminal, subject)?;
@@ -36,7 +38,9 @@ pub(crate) fn open(
         rustix::termios::tcsetwinsize(&master, size)?;
         // The user may open its terminal by name, as `tmux` and `gpg` do.
         unless_read_only(rustix::fs::fchown(&slave, Some(Uid::from_raw(process.uid)), None::<Gid>))?;
-        rustix::process::ioctl_tiocsctty(&slave)?;
+        if !matches!(entry, Entry::Reaper { .. }) {
+            rustix::process::ioctl_tiocsctty(&slave)?;
+        }
         Ok(())
     };
     prepare().at(Step::Terminal, subject)?;

@@ -22,6 +22,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("exec::opens_a_terminal_of_the_requested_size", opens_a_terminal_of_the_requested_size),
     ("exec::ends_with_its_handle_or_its_container", ends_with_its_handle_or_its_container),
     ("exec::descendants_of_an_exec_end_with_it", descendants_of_an_exec_end_with_it),
+    ("exec::an_application_as_pid_1_adopts_nothing", an_application_as_pid_1_adopts_nothing),
+    ("exec::a_reaper_is_invisible_to_its_command", a_reaper_is_invisible_to_its_command),
     ("exec::is_refused_before_the_application_runs", is_refused_before_the_application_runs),
     ("exec::fails_as_not_running_while_the_container_ends", fails_as_not_running_while_the_container_ends),
     ("exec::errors_name_the_failed_step", errors_name_the_failed_step),
@@ -33,6 +35,14 @@ fn process(script: &str) -> Value {
 
 fn running(host: &Host) -> StartRequest {
     let request = host.request("sleep 1000");
+    host.start(&request);
+    request
+}
+
+/// Its PID 1 reaps nothing, so all children that it adopts stay visible.
+fn running_without_init(host: &Host) -> StartRequest {
+    let request =
+        StartRequest { init: false, ..host.request_for(crate::fixture::spec(&["/bin/sleep", "1000"])) };
     host.start(&request);
     request
 }
@@ -140,11 +150,20 @@ fn returns_output_and_exit_status(host: &Host) {
 }
 
 fn opens_a_terminal_of_the_requested_size(host: &Host) {
-    let container = running(host);
+    for container in [running(host), running_without_init(host)] {
+        check_terminal(host, &container);
+    }
+}
+
+fn check_terminal(host: &Host, container: &StartRequest) {
     let stdio = ExecStdio::Tty(TerminalSize { rows: 20, columns: 70 });
     let mut exec = host
         .runtime
-        .exec(&request(&container.id, process("tty; stty size; read x; stty size; echo got $x"), stdio))
+        .exec(&request(
+            &container.id,
+            process("tty; stty size </dev/tty; read x; stty size; echo got $x"),
+            stdio,
+        ))
         .unwrap();
     let mut tty = File::from(exec.tty.as_ref().unwrap().try_clone().unwrap());
     let mut text = String::new();
@@ -183,9 +202,9 @@ fn ends_with_its_handle_or_its_container(host: &Host) {
     await_some("the process to be gone", || gone(pid));
 
     let mut exec = sleeper(host, &container.id);
-    exec.kill().unwrap();
+    exec.signals().send(libc::SIGKILL).unwrap();
     assert_eq!(exec.status().unwrap(), ExecStatus::Signal(9));
-    exec.kill().unwrap();
+    exec.signals().send(libc::SIGKILL).unwrap();
 
     let mut exec = sleeper(host, &container.id);
     host.runtime.kill(&container.id).unwrap();
@@ -262,6 +281,58 @@ fn descendants_of_an_exec_end_with_it(host: &Host) {
     await_some("all of them", || (names().iter().filter(|name| *name == "sleep").count() == 4).then_some(()));
     drop(exec);
     await_some("its end, and theirs", || (names().len() == before).then_some(()));
+}
+
+fn an_application_as_pid_1_adopts_nothing(host: &Host) {
+    let container = running_without_init(host);
+    let first = host.runtime.pid(&container.id).unwrap().unwrap();
+    let count = || host.runtime.processes(&container.id).unwrap().len();
+    let await_count = |wanted: usize| await_some("the processes", || (count() == wanted).then_some(()));
+    let start = |script: &str, is_independent: bool| {
+        let null = || OwnedFd::from(File::options().read(true).write(true).open("/dev/null").unwrap());
+        let stdio = ExecStdio::Fds { stdin: null(), stdout: null(), stderr: null() };
+        let request = request(&container.id, process(script), stdio);
+        if is_independent { host.runtime.exec_independent(&request) } else { host.runtime.exec(&request) }
+            .unwrap()
+    };
+
+    // The caller leaves, as after Ctrl-C, a timeout or the end of the agent.
+    let pipeline = start("sleep 1000 | cat; :", false);
+    await_count(5);
+    drop(pipeline);
+    await_count(1);
+    assert_eq!(start("sleep 1000 & exit 3", false).status().unwrap(), ExecStatus::Code(3));
+    assert_eq!(count(), 1);
+    let mut killed = start("sleep 1000; :", false);
+    await_count(4);
+    killed.signals().send(libc::SIGKILL).unwrap();
+    assert_eq!(killed.status().unwrap(), ExecStatus::Signal(9));
+
+    // The daemon of a hook outlasts its command.
+    assert_eq!(start("sleep 1000 & echo $! >/tmp/daemon", true).status().unwrap(), ExecStatus::Code(0));
+    assert_eq!(count(), 3);
+    run(host, &container.id, process("kill -9 $(cat /tmp/daemon)"));
+    await_count(1);
+
+    run(host, &container.id, process("echo '#!/missing' >/tmp/broken; chmod +x /tmp/broken"));
+    let mut broken = process("");
+    broken["args"] = json!(["/tmp/broken"]);
+    assert!(attempt(host, &container.id, broken).is_err());
+    assert_eq!(fs::read_to_string(format!("/proc/{first}/task/{first}/children")).unwrap(), "");
+}
+
+fn a_reaper_is_invisible_to_its_command(host: &Host) {
+    let container = running_without_init(host);
+    let (_, text) = run(host, &container.id, process("cat /proc/$PPID/cmdline"));
+    assert_eq!(text.trim_end_matches('\0'), "wharf-reaper", "`pgrep -f` would find the words of the command");
+    let (_, text) =
+        run(host, &container.id, process("ls /proc/self/fd | xargs; cut -d ' ' -f 6 /proc/$$/stat; echo $$"));
+    let lines = Vec::from_iter(text.lines());
+    assert_eq!(
+        (lines[0], lines[1]),
+        ("0 1 2 3", lines[2]),
+        "it has no further descriptor, and leads its session"
+    );
 }
 
 fn errors_name_the_failed_step(host: &Host) {
