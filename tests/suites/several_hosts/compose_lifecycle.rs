@@ -15,7 +15,7 @@ const SERVICES: &str = r#"
       - -c
       - |
         note() { echo $$1 >>/own; echo $$1-$$NAME >>/log/order; busybox sync; }
-        trap 'note hup' HUP; trap 'note end; exit 0' TERM; trap 'exit 3' USR1
+        trap 'note hup' HUP; trap 'note end; exit 0' TERM; trap 'exit 3' USR1 INT
         note start; while ! rm /crash 2>/dev/null; do sleep 0.1; done; exit 1
   web:
     <<: *noting
@@ -48,13 +48,16 @@ fn compose_stops_and_starts_the_same_containers_in_order() {
     shop.ok("wharf compose pause db");
     shop.says("wharf compose start db", 1, &["is paused"]);
     shop.says(STATES, 0, &["paused running"]);
-    shop.ok("wharf compose unpause db; wharf compose kill -s USR1 db; wharf compose kill web");
+    // A reload that fails is a crash.
+    order("wharf compose unpause db; wharf compose kill -s USR1 db", "start-db");
+    shop.wait_for(STATES, "running running");
+    shop.ok("wharf compose kill -s INT db; wharf compose kill web");
     shop.wait_for(STATES, "stopped stopped");
     shop.wait_for("wharf get services db", "stopped");
     // The changed service is replaced without starting first.
     order("V=2 wharf up -d", "start-db start-web");
     assert_eq!(shop.ok(&own("web")), "start.\n");
-    shop.says(&own("db"), 0, &["hup start."]);
+    shop.says(&own("db"), 0, &["hup start start."]);
 
     shop.ok("wharf compose start task");
     shop.wait_for("cat /srv/log/runs", "2");

@@ -225,6 +225,8 @@ pub struct Prepared {
     pub address: Ipv4Addr,
     /// The health checks that the images declare, in the order of [`model::ReplicaTemplate::containers`].
     pub image_probes: Vec<Option<(Probe, model::CheckTiming)>>,
+    /// The stop signal of the main container, which its image may have chosen.
+    pub stop_signal: u8,
 }
 
 /// The first process of a container.

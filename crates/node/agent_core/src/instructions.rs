@@ -6,12 +6,14 @@
 use model::{Desired, Instruction, Millis, Operation, Phase, Timestamp};
 
 use crate::{
-    action::Action,
+    action::{Action, SIGTERM},
     attempts::Attempts,
     id::ContainerId,
     record::ContainerStage,
     replica::{Drain, Effects, Live, Replica},
 };
+
+const SIGINT: u8 = 2;
 
 impl Replica {
     /// Returns the instruction that is still to be carried out.
@@ -96,7 +98,10 @@ impl Replica {
             Operation::Signal(signal) => {
                 let (main, is_thawed) = (self.live.len() - 1, self.freeze(false, now, out));
                 if is_thawed && matches!(self.record.containers[main].stage, ContainerStage::Running { .. }) {
-                    self.live[main].signalled_at = Some(now);
+                    // An exit after any other signal is a failure, such as a reload with a typo in the configuration.
+                    let asks_for_stop = [SIGINT, SIGTERM, self.stop_signal].contains(&signal);
+                    self.live[main].signalled_at =
+                        asks_for_stop.then_some(now).or(self.live[main].signalled_at);
                     out.actions.push(Action::Notify { id: self.container_id(main), signal });
                 }
                 is_thawed

@@ -13,7 +13,7 @@ use model::{
 
 use crate::{
     Condition, Ports,
-    action::{Action, ContainerExit},
+    action::{Action, ContainerExit, SIGTERM},
     attempts::Attempts,
     event::{ActionError, Fault, GateState, Prepared, ProbeKind, ShutdownReason},
     gauge::Gauge,
@@ -34,6 +34,8 @@ pub(super) struct Replica {
     pub(super) is_listed: bool,
     /// See [`model::ListedService::listens`].
     pub(super) is_server: bool,
+    /// See [`Prepared::stop_signal`].
+    pub(super) stop_signal: u8,
     /// The name that its HTTP probes ask for.
     pub(super) routed_host: Option<model::HostName>,
     pub(super) drain: Drain,
@@ -108,7 +110,7 @@ pub(super) struct Live {
     pub(super) awaited: Option<Condition>,
     /// Whether [`Condition::Answered`] was awaited.
     pub(super) was_drained: bool,
-    /// The time of the last signal of a user.
+    /// The time of the last signal with which a user has asked for a stop.
     pub(super) signalled_at: Option<Timestamp>,
 }
 
@@ -314,6 +316,7 @@ impl Replica {
             registration: Registration::Absent,
             is_listed: false,
             is_server: false,
+            stop_signal: SIGTERM,
             routed_host: None,
             drain: Drain::NotRequested,
             has_proxy_requests: false,
@@ -504,7 +507,8 @@ impl Replica {
     pub(super) fn prepared(&mut self, now: Timestamp, result: Result<Prepared, ActionError>) {
         let Sandbox::Missing(attempts) = &mut self.sandbox else { return };
         match result {
-            Ok(Prepared { address, image_probes }) => {
+            Ok(Prepared { address, image_probes, stop_signal }) => {
+                self.stop_signal = stop_signal;
                 for (container, check) in self.record.containers.iter_mut().zip(image_probes) {
                     let (probe, timing) = check.unzip();
                     (container.image_probe, container.image_timing) = (probe, timing.unwrap_or_default());

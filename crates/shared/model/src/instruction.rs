@@ -33,7 +33,7 @@ pub enum Operation {
     Kill,
     /// Freezes all processes. Their connections stay open.
     Pause,
-    /// Ends a pause, and sends a signal to the main program. If all programs end because of it, the service stops.
+    /// Ends a pause, and sends a signal to the main program. If it asks for a stop and all programs end, the service stops.
     Signal(u8),
 }
 

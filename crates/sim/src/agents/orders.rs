@@ -177,7 +177,7 @@ impl World {
         }
         self.volumes_prepare(node, assignment);
         let address = self.nodes[node].host.prepare(replica, address);
-        let prepared = Prepared { address, image_probes: Vec::new() };
+        let prepared = Prepared { address, image_probes: Vec::new(), stop_signal: agent_core::SIGTERM };
         Event::Prepared { replica, result: Ok(prepared) }
     }
 

@@ -46,7 +46,9 @@ impl Host {
             compile::image_probe(startable.image.config.healthcheck.as_ref()?)
         };
         let image_probes = assignment.template.containers().map(probe).collect();
-        Ok(agent_core::Prepared { address: sandbox.address, image_probes })
+        let main = sandbox.containers.get(&assignment.template.main.name);
+        let stop_signal = main.map_or(agent_core::SIGTERM, |main| main.stop_signal);
+        Ok(agent_core::Prepared { address: sandbox.address, image_probes, stop_signal })
     }
 
     /// Returns the data for starting the replica's containers. Computes it if this agent does not have it yet.

@@ -93,7 +93,7 @@ impl Dialogue {
                 };
                 self.send(Event::Frozen { replica: ReplicaId(number(rest[0])), result })
             }
-            // prepared NUMBER ok [with a HEALTHCHECK]|[not-now] REASON...
+            // prepared NUMBER ok [with a HEALTHCHECK]|[not-now] REASON...: the stop signal of the image is SIGWINCH.
             "prepared" => {
                 let replica = ReplicaId(number(rest[0]));
                 let address = [10, 0, 0, replica.0 as u8].into();
@@ -101,7 +101,7 @@ impl Dialogue {
                     ["ok", "with", "a", "HEALTHCHECK"] => (Ok(()), vec![Some(fixture::healthcheck())]),
                     ref words => (ok_or_error(words), Vec::new()),
                 };
-                let result = result.map(|()| Prepared { address, image_probes });
+                let result = result.map(|()| Prepared { address, image_probes, stop_signal: 28 });
                 self.send(Event::Prepared { replica, result })
             }
             // started ID ok|[not-now] REASON...

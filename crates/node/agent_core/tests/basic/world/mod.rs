@@ -302,7 +302,7 @@ impl World {
                 let result = if well {
                     self.sandboxes.insert(replica);
                     let address = address.unwrap_or(address_of(replica));
-                    Ok(Prepared { address, image_probes: Vec::new() })
+                    Ok(Prepared { address, image_probes: Vec::new(), stop_signal: 15 })
                 } else {
                     Err(ActionError::of_node("no luck"))
                 };
