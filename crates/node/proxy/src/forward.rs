@@ -33,6 +33,7 @@ use crate::{
     exchange::Exchange,
     limits::MAX_ENCODERS,
     replicas::Purpose,
+    starts,
     table::{Entry, Target},
     upload::Upload,
     worker::Counted,
@@ -80,6 +81,8 @@ pub(crate) async fn forward(
     let worker = exchange.client.worker.clone();
     let (mut attempts, mut tried, mut now) =
         (Attempts::new(&request.head.method), Vec::new(), exchange.started);
+    // Whether a replica in `tried` is still starting, and whether the request has met a wake.
+    let (mut awaits_start, mut has_met_wake) = (false, false);
     loop {
         if let Some(text) = request.entry.maintenance(request.origin.client) {
             exchange.set_target(None);
@@ -88,6 +91,14 @@ pub(crate) async fn forward(
         let Some(target) = request.choose(&tried, now).cloned() else {
             if request.search.is_running() {
                 request.search = AssetSearch::GivenUp;
+                continue;
+            } else if std::mem::take(&mut awaits_start) {
+                exchange.set_target(None);
+                Box::pin(starts::pause(&worker.shared, &request.entry, exchange.started)).await;
+                tried.clear();
+                request.entry =
+                    worker.shared.table.load().successor(&request.entry).ok_or(Refusal::NoRoute)?;
+                now = Instant::now();
                 continue;
             } else if !request.entry.listed.holds {
                 return Err(if tried.is_empty() { Refusal::NoReplica } else { Refusal::BadGateway });
@@ -111,12 +122,25 @@ pub(crate) async fn forward(
                 now = Instant::now();
                 continue;
             }
+            let is_starting = is_broken && request.shows_start(&target, &result, &mut has_met_wake, now);
+            if is_starting && starts::may_wait(&worker.shared, &request.entry, exchange.started) {
+                awaits_start = true;
+                tried.push(target.replica.id);
+                now = Instant::now();
+                continue;
+            }
             let failure = match result {
                 Ok((head, at)) if request.may_be_elsewhere(&head, target.revision) => {
                     (request.search, now) = (AssetSearch::Avoids(target.revision), at);
                     continue;
                 }
-                Ok((head, at)) => return relay(exchange, request, lease, head, at),
+                Ok((head, at)) => {
+                    // The 503 for a request that cannot be repeated does not end a wake.
+                    if is_starting || !has_met_wake || head.status != StatusCode::SERVICE_UNAVAILABLE {
+                        target.replica.start.note_answer(&request.entry.listed);
+                    }
+                    return relay(exchange, request, lease, head, at);
+                }
                 Err(failure) => failure,
             };
             let next = judge(exchange, request, &mut attempts, failure)?;
@@ -157,6 +181,26 @@ impl Outgoing {
         sticky
             .filter(works)
             .or_else(|| choose(groups, fastrand::u32(..1 << 24) * 100 + self.lot.position, score))
+    }
+
+    /// Whether the result of an attempt may only mean that its replica is still starting, and can safely be repeated.
+    /// Once a request `has_met_wake`, answers at other paths do not end its wait.
+    fn shows_start(
+        &self,
+        target: &Target,
+        result: &Result<(response::Parts, Instant), Failure>,
+        has_met_wake: &mut bool,
+        now: Instant,
+    ) -> bool {
+        let start = &target.replica.start;
+        *has_met_wake |= start.may_be_waking(&self.entry.listed, now);
+        match result {
+            Err(Failure::Refused) => *has_met_wake || start.may_open(target.address.port(), now),
+            Ok((head, _)) if head.status == StatusCode::SERVICE_UNAVAILABLE => {
+                *has_met_wake && self.head.method.is_idempotent() && self.upload.is_kept()
+            }
+            Ok(_) | Err(_) => false,
+        }
     }
 
     /// Whether one revision lacks an asset that another serving one may have.

@@ -34,6 +34,7 @@ mod replicas;
 mod report;
 mod request;
 mod samples;
+mod starts;
 mod table;
 mod tls;
 mod tunnel;

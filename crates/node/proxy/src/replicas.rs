@@ -16,7 +16,7 @@ use std::{
 use model::{Load, ProxyConfig, RevisionNumber, ServiceKey, Signal};
 use tokio::time::Instant;
 
-use crate::outliers::Results;
+use crate::{outliers::Results, starts::Start};
 
 /// The state of a replica that all threads share.
 #[derive(Default)]
@@ -31,6 +31,7 @@ pub(crate) struct Replica {
     /// Set after it closed a young connection without announcing that.
     pub closes_early: Period,
     pub results: Results,
+    pub start: Start,
 }
 
 impl Replica {

@@ -116,6 +116,7 @@ impl Lease {
             }
             Failure::Unreachable
         })?;
+        self.target.replica.start.note_connection(self.target.address.port());
         const CLOSED: Failure = Failure::Closed { was_reused: false, was_sent: false };
         stream.set_nodelay(true).map_err(|_| CLOSED)?;
         let stream: Box<dyn Socket> = match route.backend_tls {

@@ -12,6 +12,7 @@ mod limits;
 mod retries;
 mod routing;
 mod setup;
+mod starts;
 mod tls;
 mod visitors;
 mod wire;

@@ -31,8 +31,8 @@ fn a_post_goes_to_another_replica_if_the_connection_is_refused() {
         replica.send("HTTP/1.1 204 X\nConnection: close\n\n");
         assert_eq!(client.status(), 204);
     }
-    // Each refusal counts, although the client gets a response.
-    setup.expect_responses(&[(1, 2, 0), (2, 2, 2)]);
+    // The port has never been open, so the replica may still be starting.
+    setup.expect_responses(&[(1, 2, 0)]);
 }
 
 #[test]
@@ -130,6 +130,7 @@ fn a_revision_without_a_share_gets_no_retries() {
     let mut setup = Setup::new();
     setup.service.split = Some(Split { new: RevisionNumber(2), old: RevisionNumber(1), percent: 0 });
     let _reserved = setup.refuse_connections(1);
+    setup.change(|route| route.timeouts.hold = model::Millis(50));
     setup.set_ready(&[1, 2]);
     assert_eq!(setup.client().ask("GET /", "").status(), 502);
 }

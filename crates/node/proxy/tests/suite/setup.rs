@@ -98,7 +98,7 @@ impl Setup {
     /// Moves a replica to a port that refuses connections, and returns the socket that reserves this port. Another test
     /// could get the port of a closed listener.
     #[must_use]
-    pub fn refuse_connections(&mut self, replica: u8) -> impl Sized + use<> {
+    pub fn refuse_connections(&mut self, replica: u8) -> std::os::fd::OwnedFd {
         let socket =
             rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
                 .unwrap();
