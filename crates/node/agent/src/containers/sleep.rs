@@ -1,7 +1,7 @@
 //! Waits for the clients of a sleeping replica, and for its programs after a wake.
 
 use std::{
-    fs,
+    fs::{self, DirEntry},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,8 +23,9 @@ const AGE_SHARE: u32 = 32;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 
-/// The longest time for which clients wait for a program that listens, but still computes.
-const MAX_SETTLING: Duration = Duration::from_secs(1);
+/// The longest time for which clients wait for a program that listens, but is still starting. No proxy repeats the requests
+/// to published ports and to names of services.
+const MAX_SETTLING: Duration = Duration::from_secs(5);
 
 /// Executes [`agent_core::Action::Gate`].
 pub(crate) async fn set_gate(host: &Host, replica: ReplicaId, order: GateOrder, events: &EventSender) {
@@ -81,11 +82,11 @@ pub(super) async fn await_program(host: &Host, id: &ContainerId, condition: Cond
     // Between two steps of a start, all processes can be waiting for a moment.
     let (listening_since, mut calm_samples) = (Instant::now(), 0);
     while condition == Condition::Settled && listening_since.elapsed() < MAX_SETTLING {
-        calm_samples = if observe(host, id, is_busy).await == Some(true) { 0 } else { calm_samples + 1 };
+        calm_samples = if observe(host, id, is_starting).await == Some(true) { 0 } else { calm_samples + 1 };
         if calm_samples == 2 {
             return;
         }
-        sleep(SHORTEST_PAUSE).await;
+        pause(listening_since).await;
     }
 }
 
@@ -113,9 +114,17 @@ fn has_reopened(host: &Host, id: &ContainerId) -> Option<bool> {
     Some(!open.is_empty() && awaited.iter().all(|port| open.iter().any(|listener| listener.port == *port)))
 }
 
-/// Whether a process computes or waits for a disk. Source: proc_pid_stat(5).
-fn is_busy(host: &Host, id: &ContainerId) -> Option<bool> {
-    let is_busy = |stat: String| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'D']));
+/// Whether a thread computes or waits for a disk, or a command runs that did not before the sleep, such as a step of the
+/// entrypoint. Source: proc_pid_stat(5).
+fn is_starting(host: &Host, id: &ContainerId) -> Option<bool> {
+    let is_busy = |thread: DirEntry| {
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'D']))
+    };
+    let threads = |pid: &i32| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let processes = host.runtime.processes(&runtime_id(id).ok()?).ok()?;
-    Some(processes.iter().any(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(is_busy)))
+    Some(
+        host.gates.closed(id.replica)?.has_new_commands(&processes)
+            || processes.iter().flat_map(threads).any(is_busy),
+    )
 }

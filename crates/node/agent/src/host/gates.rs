@@ -42,6 +42,8 @@ struct Held {
     knocks: Vec<Knock>,
     /// The TCP ports of the programs before their sleep. Empty if an earlier agent has stopped them.
     ports: BTreeSet<u16>,
+    /// The names of their processes, likewise.
+    commands: BTreeSet<String>,
 }
 
 impl Gates {
@@ -88,14 +90,23 @@ impl Gate {
     /// Iterates over the ports with waiting clients at which a program is expected: as before the sleep, or as declared.
     pub(crate) fn awaited_ports(&self, declared: &[u16]) -> BTreeSet<u16> {
         let held = self.held.lock();
-        let Some(Held { knocks, ports }) = &*held else { return BTreeSet::new() };
+        let Some(Held { knocks, ports, .. }) = &*held else { return BTreeSet::new() };
         let is_expected =
             |port: &u16| if ports.is_empty() { declared.contains(port) } else { ports.contains(port) };
         knocks.iter().filter_map(Knock::port).filter(is_expected).collect()
     }
 
-    fn close(&self, ports: BTreeSet<u16>) -> Result<(), BoxError> {
-        self.held.lock().get_or_insert(Held { knocks: Vec::new(), ports });
+    /// Whether one of these processes has a name that none had before the sleep.
+    pub(crate) fn has_new_commands(&self, pids: &[i32]) -> bool {
+        let present = command_names(pids);
+        self.held
+            .lock()
+            .as_ref()
+            .is_some_and(|held| !held.commands.is_empty() && !present.is_subset(&held.commands))
+    }
+
+    fn close(&self, held: Held) -> Result<(), BoxError> {
+        self.held.lock().get_or_insert(held);
         Ok(self.inner.set(Passage::Closed)?)
     }
 
@@ -116,11 +127,15 @@ impl Host {
     pub(crate) fn set_gate(&self, replica: ReplicaId, order: GateOrder) -> Result<GateState, BoxError> {
         let gate = self.gate(replica)?;
         let is_closed = match order {
-            GateOrder::Close => gate.close(BTreeSet::new()).map(|()| true)?,
+            GateOrder::Close => gate.close(Held::default()).map(|()| true)?,
             GateOrder::Open => false,
             GateOrder::CloseIfUnused => {
                 let tcp = self.listeners(replica)?.into_iter().filter(|it| it.protocol == Protocol::Tcp);
-                gate.close(tcp.map(|listener| listener.port).collect())?;
+                let (ports, commands) = (
+                    tcp.map(|listener| listener.port).collect(),
+                    command_names(&self.main_processes(replica).unwrap_or_default()),
+                );
+                gate.close(Held { knocks: Vec::new(), ports, commands })?;
                 // Each connection that the rule has missed is known by now.
                 !self.has_clients(replica)?
             }
@@ -147,6 +162,11 @@ impl Host {
         Ok(all)
     }
 
+    fn main_processes(&self, replica: ReplicaId) -> Option<Vec<i32>> {
+        let main = self.running(replica, &self.sandbox(replica)?.template.main.name).ok()?;
+        self.runtime.processes(&super::runtime_id(&main).ok()?).ok()
+    }
+
     fn gate(&self, replica: ReplicaId) -> Result<Arc<Gate>, BoxError> {
         if let Some(gate) = self.gates.all.lock().get(&replica) {
             return Ok(Arc::clone(gate));
@@ -155,6 +175,10 @@ impl Host {
         let gate = Arc::new(Gate { inner, held: Mutex::default(), opened: watch::Sender::default() });
         Ok(Arc::clone(self.gates.all.lock().entry(replica).or_insert(gate)))
     }
+}
+
+fn command_names(pids: &[i32]) -> BTreeSet<String> {
+    pids.iter().filter_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()).collect()
 }
 
 const GONE: &str = "the sandbox of the replica is gone";
