@@ -263,6 +263,20 @@ impl Observations {
         ports.find(|port| seen.closed_ports.contains(port))
     }
 
+    /// Like [`Observations::closed_port`], for the routes that an earlier replica of the same slot still serves.
+    pub fn port_of_predecessor(&self, state: &State, replica: &Replica, routes: &[Route]) -> Option<u16> {
+        routes.iter().map(std::slice::from_ref).find_map(|route| {
+            let port = self.closed_port(state, replica, route)?;
+            let serves = |other: &Arc<Replica>| {
+                other.fills_slot()
+                    && other.slot == replica.slot
+                    && self.replica(other.id).is_some_and(|seen| seen.ready_since.is_some() && seen.listens)
+                    && self.closed_port(state, other, route).is_none()
+            };
+            state.replicas_of(&replica.service).any(serves).then_some(port)
+        })
+    }
+
     /// Whether a new replica may be upgrading its data, so that a rollout with `awaitUpgrades` must not end it: it has
     /// started, can write data, was never available, and its program has not exited. `true` without a report. A check that
     /// cannot run is no sign of an upgrade.

@@ -109,8 +109,13 @@ impl<'a> Facts<'a> {
                 .observed
                 .is_some_and(|seen| seen.instruction.number < service.instruction.number);
             slot_replica.may_be_upgrading = may_be_upgrading;
-            if is_unproven && replica.revision == service.revision {
-                slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);
+            if replica.revision == service.revision {
+                slot_replica.closed_port = match is_unproven {
+                    true => observations.closed_port(state, replica, &service.spec.routes),
+                    // The way back from a failed revision must not depend on it.
+                    false if matches!(service.rollout.phase, RolloutPhase::RollingBack { .. }) => None,
+                    false => observations.port_of_predecessor(state, replica, &service.spec.routes),
+                };
             }
             slot_replica.has_discarded_copy = replica.node.is_some_and(|node| {
                 replica.volumes.values().any(|id| state.volumes().is_unwanted(VolumeCopy { id: *id, node }))

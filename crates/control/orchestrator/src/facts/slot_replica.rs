@@ -34,7 +34,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) is_halted: bool,
     /// The node has not carried out the last instruction, which may start the replica again although it has ended.
     pub(crate) has_open_instruction: bool,
-    /// The port of a route at which a replica of an unproven revision does not listen. It is not available then.
+    /// The port of a route at which the replica does not listen, if its revision is unproven or its predecessor serves
+    /// that route. It is not available then.
     pub(crate) closed_port: Option<u16>,
     /// See [`Observations::may_be_upgrading`].
     pub(crate) may_be_upgrading: bool,
