@@ -303,8 +303,11 @@ impl fmt::Display for Action {
                     write!(f, " {}.{}: {}", e.replica, e.container, e.exit.cause)?;
                     match e.stop {
                         None => write!(f, " (restarts {})", e.restarts),
-                        Some(Stop { took, killed: false }) => write!(f, " (stopped within {took})"),
-                        Some(Stop { took, killed: true }) => write!(f, " (killed after {took})"),
+                        Some(Stop { took, killed: false, .. }) => write!(f, " (stopped within {took})"),
+                        Some(Stop { took, ignored_signal: true, .. }) => {
+                            write!(f, " (ignored its signal, killed after {took})")
+                        }
+                        Some(Stop { took, killed: true, .. }) => write!(f, " (killed after {took})"),
                     }
                 })
             }

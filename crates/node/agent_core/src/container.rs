@@ -11,6 +11,8 @@ use crate::{
     restart,
 };
 
+const SIGKILL: u8 = 9;
+
 /// The pause before SIGKILL is sent again. The runtime may have been failing at the first attempt.
 pub(super) const KILL_RETRY_INTERVAL: Millis = Millis(5_000);
 
@@ -221,8 +223,12 @@ impl Replica {
         let exit = self.explain(index, exit);
         self.repeat_unfinished_post_start(index, &exit.cause);
         self.stop_if_signalled(now, index);
-        let ending = std::mem::take(&mut self.live[index]).ending;
+        let killed = std::mem::take(&mut self.live[index]).ending.filter(|ending| ending.killed);
         let has_command_exit = self.is_idle(index) && self.record.containers[index].last_exit.is_some();
+        let was_killed = self.record.containers[index]
+            .last_exit
+            .as_ref()
+            .is_some_and(|last| last.cause == ExitCause::Signal(SIGKILL));
         if !has_command_exit {
             self.record.containers[index].last_exit = Some(exit.clone());
         }
@@ -231,14 +237,20 @@ impl Replica {
         if self.record.phase != Phase::Running || self.is_asleep() {
             let stage = std::mem::replace(&mut self.record.containers[index].stage, ContainerStage::Ended);
             if let (ContainerStage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
-                let killed = ending.is_some_and(|ending| ending.killed);
-                let stop = Stop { took: exit.at.since(since), killed };
-                // A sleep is no event, unless its program has not ended in time.
-                out.exits
-                    .extend((killed || !self.is_asleep()).then(|| self.exit_report(index, exit, Some(stop))));
+                let (took, is_unattended) = (exit.at.since(since), self.is_asleep());
+                let stop = Stop {
+                    took,
+                    killed: killed.is_some(),
+                    ignored_signal: killed.as_ref().is_some_and(|it| it.is_ignored),
+                    is_unattended,
+                };
+                // A sleep is no event, unless its program has not ended in time, now or the last time.
+                if stop.killed || was_killed || !self.is_asleep() {
+                    out.exits.push(self.exit_report(index, exit, Some(stop)));
+                }
             }
             if self.is_asleep() {
-                self.put_to_sleep(index);
+                self.put_to_sleep(index, killed.is_some());
             }
             return;
         }

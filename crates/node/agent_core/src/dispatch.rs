@@ -69,6 +69,10 @@ impl Core {
                     replica.record.dropped = false;
                     replica.record.listed_revision = assignment.revision;
                     replica.record.set_desired(assignment.desired);
+                    match assignment.is_finishing {
+                        true => replica.record.assignment.is_finishing = true,
+                        false => replica.record.end_finishing(now),
+                    }
                     replica.record.assignment.is_stop_first = assignment.is_stop_first;
                     replica.record.assignment.volumes.extend(assignment.volumes);
                     replica.record.assignment.skips_scripts = assignment.skips_scripts;

@@ -39,9 +39,14 @@ impl Replica {
     }
 
     pub(super) fn stop_grace(&self) -> Millis {
-        let given = self.pending_instruction().and_then(|given| given.grace);
-        let grace = given.unwrap_or(self.record.assignment.template.stop_grace);
-        if self.is_being_killed() { Millis::ZERO } else { grace }
+        let template = &self.record.assignment.template;
+        if self.is_being_killed() {
+            Millis::ZERO
+        } else if self.record.assignment.is_finishing {
+            template.time_to_finish()
+        } else {
+            self.pending_instruction().and_then(|given| given.grace).unwrap_or(template.stop_grace)
+        }
     }
 
     pub(super) fn follow_instruction(&mut self, now: Timestamp, out: &mut Effects) {

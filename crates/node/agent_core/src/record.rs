@@ -155,6 +155,16 @@ impl Record {
         }
     }
 
+    /// Ends the time in which the replica may finish its work. If that was longer, the usual grace period begins now.
+    pub(super) fn end_finishing(&mut self, now: Timestamp) {
+        let template = &self.assignment.template;
+        if std::mem::take(&mut self.assignment.is_finishing)
+            && template.time_to_finish() > template.stop_grace
+        {
+            self.ending_since = self.ending_since.and(Some(now));
+        }
+    }
+
     /// Applies a new desired state. Ignores outdated messages: the desired state only moves forward.
     pub(super) fn set_desired(&mut self, desired: Desired) {
         if self.assignment.desired.may_become(desired) {

@@ -431,6 +431,9 @@ impl Replica {
         self.permission =
             expired.or(shutdown.map(RunPermission::ShuttingDown)).unwrap_or(RunPermission::Allowed);
         self.permission_changes_at = lease.and_then(|lease| lease.next_change(now));
+        if self.permission.requires_stop() || self.record.dropped {
+            self.record.end_finishing(now);
+        }
         self.interrupt_attempt(now);
         self.order_restriction(out);
         loop {

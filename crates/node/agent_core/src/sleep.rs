@@ -86,11 +86,13 @@ impl Replica {
         self.gauge.note_activity();
     }
 
-    /// Makes a container that has ended for the sleep look like a new one. Its next start is no restart.
-    pub(super) fn put_to_sleep(&mut self, index: usize) {
+    /// Makes a container that has ended for the sleep look like a new one. Its next start is no restart. A kill stays
+    /// known, so that the next clean stop is reported.
+    pub(super) fn put_to_sleep(&mut self, index: usize, was_killed: bool) {
         let container = &mut self.record.containers[index];
         container.stage = ContainerStage::Waiting;
-        (container.restarts, container.streak, container.last_exit) = (0, 0, None);
+        (container.restarts, container.streak) = (0, 0);
+        container.last_exit.take_if(|_| !was_killed);
     }
 
     /// Lets the clients of a waking replica wait until its program listens.

@@ -24,6 +24,8 @@ pub struct Assignment {
     pub is_stop_first: bool,
     /// Whether the deploy of the revision is over, so that sidecars with [`crate::RestartWhen::Once`] do not start.
     pub skips_scripts: bool,
+    /// See [`crate::Replica::is_finishing`].
+    pub is_finishing: bool,
     /// Whether the service has [`crate::ContainerFiles::Keep`].
     pub keeps_files: bool,
     /// Whether [`crate::ServiceSpec::socketcall`] is set, and the namespace may use it.

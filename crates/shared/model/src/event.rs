@@ -236,11 +236,11 @@ mod tests {
         for (told, words) in [
             (told(ExitCause::Code(1), 1, None), "ended after 3.0s: exit code 1 (restarted 1 times before)"),
             (
-                told(ExitCause::Code(0), 1, Some(Stop { took: Millis(40), killed: false })),
+                told(ExitCause::Code(0), 1, Some(Stop { took: Millis(40), ..Stop::default() })),
                 "stopped within 40ms: exit code 0",
             ),
             (
-                told(signal, 0, Some(Stop { took, killed: true })),
+                told(signal, 0, Some(Stop { took, killed: true, ..Stop::default() })),
                 "did not stop within its grace period, killed after 10.0s: killed by SIGKILL",
             ),
         ] {

@@ -157,8 +157,8 @@ pub use object::{
     ValueSetDeclaration,
 };
 pub use observed::{
-    ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, Fallback, Observed, ObservedIpv6, Phase,
-    Stop, Timeline,
+    ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, Fallback, KilledProgram, Observed,
+    ObservedIpv6, Phase, Stop, Timeline,
 };
 pub use oidc::{OidcClient, OidcIssuer, OidcKeys, OidcRule, Person, PersonLogin};
 pub use on_write::{Checkout, Creation};
@@ -184,7 +184,7 @@ pub use release::{
     ReleasedService, ReplacedValues,
 };
 pub use repairs::{Repairs, RestartUnhealthy};
-pub use replica::{Desired, Replica, StopReason};
+pub use replica::{Desired, Replica, ScaledBy, StopReason};
 pub use replica_message::{MessageKind, ReplicaMessage};
 pub use replication::Replication;
 pub use restore::{PendingRestore, RestoreCause, RestorePhase};

@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    Bytes, Instruction, LimitHits, Millis, Name, ObservedHooks, Probe, Protocol, ReplicaId, ReplicaMessage,
-    Sleep, Timestamp,
+    Bytes, Generation, Instruction, LimitHits, Millis, Name, ObservedHooks, Probe, Protocol, ReplicaId,
+    ReplicaMessage, Sleep, Timestamp,
 };
 
 /// The state of a replica as its node reports it.
@@ -283,12 +283,26 @@ pub struct Exit {
 }
 
 /// How a container reacted to its stop signal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stop {
     /// The time since the first stop signal to a container of the replica.
     pub took: Millis,
     /// `true` if the container was killed at the end of its grace period.
     pub killed: bool,
+    /// Whether its programs have shown no sign of handling the signal.
+    pub ignored_signal: bool,
+    /// Whether a sleep or autoscaling has stopped it, so that no command reports the result.
+    pub is_unattended: bool,
+}
+
+/// A program that was killed while it handled an unattended stop, so that it may have lost work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KilledProgram {
+    /// That of the service at the time.
+    pub generation: Generation,
+    pub container: Name,
+    /// The time since its stop signal.
+    pub after: Millis,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -40,6 +40,11 @@ impl Replica {
     pub fn fills_slot(&self) -> bool {
         self.run.is_none() && self.desired != Desired::Stopped
     }
+
+    /// Whether autoscaling has removed the replica, and it may still finish its work.
+    pub fn is_finishing(&self) -> bool {
+        self.stop_reason == Some(StopReason::ScaledDown { by: ScaledBy::Load { may_finish: true } })
+    }
 }
 
 /// The desired state of a replica. It only moves forward in this order.
@@ -75,7 +80,7 @@ impl Desired {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopReason {
     /// The service was scaled down.
-    ScaledDown,
+    ScaledDown { by: ScaledBy },
     /// A replica of another revision fills the slot.
     Replaced { by: RevisionNumber },
     /// The replica failed.
@@ -94,11 +99,22 @@ pub enum StopReason {
     VolumesCopied,
 }
 
+/// The cause of a lower number of replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScaledBy {
+    User,
+    /// Autoscaling. While the replica `may_finish`, nothing waits for it, and it has
+    /// [`crate::ReplicaTemplate::time_to_finish`].
+    Load {
+        may_finish: bool,
+    },
+}
+
 impl StopReason {
     /// Returns the reason in words, with the name of its node instead of the id.
     pub fn describe(&self, node_name: impl Fn(NodeId) -> String) -> String {
         match self {
-            StopReason::ScaledDown => "scaled down".to_owned(),
+            StopReason::ScaledDown { .. } => "scaled down".to_owned(),
             StopReason::Replaced { by } => format!("replaced by revision {by}"),
             StopReason::Failed { reason } => format!("failed: {reason}"),
             StopReason::Deleted => "service deleted".to_owned(),

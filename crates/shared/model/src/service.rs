@@ -456,6 +456,8 @@ pub struct Service {
     pub last_release: Option<LastRelease>,
     /// The guards that a release has loosened. They apply while a revision that it replaces can answer, in any service.
     pub replaced_exposure: Option<Arc<Exposure>>,
+    /// Lasts until the next clean stop of that program. No plan depends on it, so a change keeps the version.
+    pub killed: Option<crate::KilledProgram>,
 }
 
 impl Service {

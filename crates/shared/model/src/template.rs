@@ -53,6 +53,8 @@ pub struct ReplicaTemplate {
 }
 
 impl ReplicaTemplate {
+    const DEFAULT_STOP_GRACE: Millis = Millis::from_secs(10);
+
     /// Returns the template of a manifest that sets nothing but the main container.
     pub fn new(main: ContainerSpec) -> ReplicaTemplate {
         ReplicaTemplate {
@@ -70,7 +72,7 @@ impl ReplicaTemplate {
             host_network: false,
             outgoing: Outgoing::All,
             restart: RestartPolicy::default(),
-            stop_grace: Millis::from_secs(10),
+            stop_grace: ReplicaTemplate::DEFAULT_STOP_GRACE,
             on_partition: OnPartition::default(),
             failover: None,
             restart_nonce: 0,
@@ -101,6 +103,13 @@ impl ReplicaTemplate {
             restart_nonce: _,
         } = self;
         self.containers().map(ContainerSpec::needs).max().unwrap_or_default()
+    }
+
+    /// Returns the grace period of a replica that autoscaling removes. The default is short only so that commands end. It
+    /// is part of the hash of every revision, so the same number in a file counts as not stated.
+    pub fn time_to_finish(&self) -> Millis {
+        const HOUR: Millis = Millis::from_secs(3_600);
+        if self.stop_grace == ReplicaTemplate::DEFAULT_STOP_GRACE { HOUR } else { self.stop_grace }
     }
 
     /// Iterates over all containers in the order in which they start: init containers, sidecars, the main container.

@@ -1,8 +1,9 @@
 //! Conversions of observed state: replicas, containers and their exits.
 
 use model::{
-    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, LimitHits, MessageKind, Millis,
-    Observed, ObservedHooks, ObservedIpv6, Protocol, ReplicaId, ReplicaMessage, Stop, Timeline, Timestamp,
+    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, FailedCheck, KilledProgram, LimitHits,
+    MessageKind, Millis, Observed, ObservedHooks, ObservedIpv6, Protocol, ReplicaId, ReplicaMessage, Stop,
+    Timeline, Timestamp,
 };
 
 use crate::{
@@ -109,6 +110,13 @@ table::conversions! {
     Stop as v1::Stop {
         took as took_ms: newtype(Millis),
         killed: same,
+        ignored_signal: same,
+        is_unattended: same,
+    }
+    KilledProgram as v1::KilledProgram {
+        generation: newtype(model::Generation),
+        container: parsed,
+        after as after_ms: newtype(Millis),
     }
     Exit as v1::Exit {
         cause: oneof,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use model::{
     AwaitedRun, Generation, Instruction, LastRelease, NodeId, Operation, ReplacedSettings, Replica,
-    ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns,
-    ScriptState, Service, StopReason, Timestamp, Version,
+    ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, RunNumber, ScaledBy,
+    ScriptRuns, ScriptState, Service, StopReason, Timestamp, Version,
 };
 
 use crate::{
@@ -31,6 +31,7 @@ table::conversions! {
         annotations: same,
         spec: shared,
         scaled: optional,
+        killed: optional,
         generation: newtype(Generation),
         version: newtype(Version),
         created_at as created_at_unix_ms: newtype(Timestamp),
@@ -195,7 +196,12 @@ table::oneofs! {
         Failed { reason: same } => Failed(v1::revision::Failed),
     }
     StopReason as stop_reason::Reason, reason of v1::StopReason {
-        ScaledDown => ScaledDown(stop_reason::ScaledDown),
+        ScaledDown {
+            by as by_load and may_finish: with(
+                |by| (*by != ScaledBy::User, *by == ScaledBy::Load { may_finish: true }),
+                |(by_load, may_finish)| if by_load { ScaledBy::Load { may_finish } } else { ScaledBy::User },
+            ),
+        } => ScaledDown(stop_reason::ScaledDown),
         Replaced { by: newtype(RevisionNumber) } => Replaced(stop_reason::Replaced),
         Failed { reason: same } => Failed(stop_reason::Failed),
         Deleted => Deleted(stop_reason::Deleted),

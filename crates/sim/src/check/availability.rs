@@ -173,7 +173,7 @@ fn needs_replacement_first(reason: &StopReason) -> bool {
         | StopReason::Misplaced { .. }
         | StopReason::VolumesCopied
         | StopReason::Surplus => true,
-        StopReason::ScaledDown | StopReason::Deleted | StopReason::NodeDown { .. } => false,
+        StopReason::ScaledDown { .. } | StopReason::Deleted | StopReason::NodeDown { .. } => false,
     }
 }
 

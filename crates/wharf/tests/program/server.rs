@@ -582,6 +582,7 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
         scripts: None,
         last_release: None,
         replaced_exposure: None,
+        killed: None,
     };
     let ready = if is_over { 2 } else { 0 };
     v1::ServiceStatus {

@@ -217,6 +217,7 @@ impl<C: Codec> Manager<C> {
         if let Some(holder) = self.state.service(&key).and_then(|it| orchestrator::holder(&self.state, it)) {
             self.leader.dependents.entry(holder.key.clone()).or_default().insert(key.clone());
         }
+        plan.steps.splice(..0, self.end_finishing(&key));
         self.add_schedule(now, &key, &mut plan);
         self.leader.timers.set(&key, plan.wake_at);
         self.set_waiting_on(&key, plan.waiting_on);

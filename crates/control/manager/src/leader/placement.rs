@@ -264,7 +264,10 @@ impl<C: Codec> Manager<C> {
         let now = &self.leader.placement.unplaceable;
         let differs = |key: &&ServiceKey| before.get(*key) != now.get(*key);
         let changed: Vec<ServiceKey> = before.keys().chain(now.keys()).filter(differs).cloned().collect();
-        self.mark_dirty(changed);
+        // The replicas that a shrink has removed may hold the missing room.
+        let scaled = self.leader.scaling.services().filter(|_| !changed.is_empty() && !now.is_empty());
+        let scaled = Vec::from_iter(scaled.cloned());
+        self.mark_dirty(changed.into_iter().chain(scaled));
     }
 
     pub(crate) fn placement_applied(&mut self) {

@@ -29,6 +29,7 @@ pub(super) type Restrictions = BTreeMap<ReplicaId, Arc<Restriction>>;
 pub(super) struct Wanted {
     desired: Desired,
     instruction: Instruction,
+    is_finishing: bool,
     keeps_files: bool,
     allows_socketcall: bool,
     start: Option<MemberStart>,
@@ -92,6 +93,7 @@ impl<C: Codec> Manager<C> {
     fn wanted_on_node(&mut self, now: Timestamp, replica: &Replica, sent: Option<Wanted>) -> Wanted {
         let service = self.state.service(&replica.service).filter(|_| replica.run.is_none());
         Wanted {
+            is_finishing: replica.is_finishing(),
             keeps_files: service.is_some_and(|service| service.spec.container_files == ContainerFiles::Keep),
             allows_socketcall: self.state.allows_socketcall(&replica.service),
             start: self.state.membership_of(replica).map(|membership| membership.start),
@@ -154,7 +156,7 @@ impl Session {
 fn assignment(
     state: &State,
     id: ReplicaId,
-    Wanted { desired, instruction, keeps_files, allows_socketcall, start: _ }: Wanted,
+    Wanted { desired, instruction, is_finishing, keeps_files, allows_socketcall, start: _ }: Wanted,
     restrictions: &Restrictions,
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;
@@ -185,6 +187,7 @@ fn assignment(
         revision: replica.revision,
         desired,
         instruction,
+        is_finishing,
         keeps_files,
         allows_socketcall,
         template: state.with_common_sizes(&replica.service, template),
@@ -236,11 +239,13 @@ fn is_being_deployed(state: &State, replica: &Replica) -> bool {
 
 /// Whether the node has to keep a replica with a shared volume from starting beside a predecessor that was given up. A
 /// predecessor that is still wanted may wait for this replica, if the order was changed during a rollout.
+/// One that finishes its work delays nothing.
 fn is_stop_first(state: &State, replica: &Replica) -> bool {
     let has_order = |service: &Arc<Service>| service.spec.update.order == UpdateOrder::StopFirst;
     let is_wanted_too = |other: &Arc<Replica>| {
         other.id != replica.id
-            && (other.slot, other.run, other.desired) == (replica.slot, None, Desired::Running)
+            && (other.slot, other.run) == (replica.slot, None)
+            && (other.desired == Desired::Running || other.is_finishing())
     };
     !replica.volumes.is_empty()
         && replica.run.is_none()

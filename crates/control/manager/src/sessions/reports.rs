@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{Event, EventKind, Name, NodeId, NodeImage, Observed, Phase, Replica, ReplicaId, Timestamp};
+use model::{
+    Event, EventKind, FeatureLevel, Name, NodeId, NodeImage, Observed, Phase, Replica, ReplicaId, ScaledBy,
+    StopReason, Timestamp,
+};
 use store::Command;
 
 use crate::{
@@ -148,7 +151,18 @@ impl<C: Codec> Manager<C> {
             _ => false,
         };
         let mut events: Vec<Event> = exits.into_iter().filter(is_known).collect();
-        events.iter_mut().for_each(|event| event.translate(|at| clock.cluster_time(at)));
+        for event in &mut events {
+            event.translate(|at| clock.cluster_time(at));
+            let EventKind::ContainerExited { replica, stop: Some(stop), .. } = &mut event.kind else {
+                continue;
+            };
+            let reason = self.state.replica(*replica).and_then(|replica| replica.stop_reason.as_ref());
+            stop.is_unattended |=
+                matches!(reason, Some(StopReason::ScaledDown { by: ScaledBy::Load { .. } }));
+            if self.state.level() < FeatureLevel::LEVEL_27 {
+                (stop.is_unattended, stop.ignored_signal) = (false, false);
+            }
+        }
         self.record_events(events);
     }
 

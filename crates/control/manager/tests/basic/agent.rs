@@ -286,12 +286,18 @@ impl Agent {
     }
 
     /// Returns the event that the main container of a replica ended and is restarted.
-    pub(crate) fn exits(&self, id: ReplicaId, code: u8, now: Timestamp) -> Option<Event> {
+    pub(crate) fn exits(
+        &self,
+        id: ReplicaId,
+        code: u8,
+        stop: Option<model::Stop>,
+        now: Timestamp,
+    ) -> Option<Event> {
         let one = self.assigned.get(&id)?;
         let container = Name::new("main").unwrap();
         let exit = exit(code, now);
         let (replica, slot) = (id, one.slot);
-        let kind = EventKind::ContainerExited { replica, slot, container, exit, restarts: 0, stop: None };
+        let kind = EventKind::ContainerExited { replica, slot, container, exit, restarts: 0, stop };
         Some(Event { at: now, service: Some(one.service.clone()), kind })
     }
 }

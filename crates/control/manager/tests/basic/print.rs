@@ -255,13 +255,14 @@ impl Printer {
             let instruction = (a.instruction.number > 0).then(|| format!("+{}", a.instruction.operation));
             let periods = a.check_timing.values().filter_map(|timing| timing.start_period);
             let periods: String = periods.map(|period| format!(" with start period {period}")).collect();
+            let finishing = if a.is_finishing { " finishing" } else { "" };
             let initializes = match (a.initializes, a.initializes_until_listening) {
                 (true, true) => " initializes until it listens",
                 (true, false) => " initializes",
                 (false, _) => "",
             };
             format!(
-                "{}={}{}{initializes}{periods}",
+                "{}={}{}{initializes}{periods}{finishing}",
                 self.label(a.replica),
                 a.desired.as_str(),
                 instruction.unwrap_or_default()

@@ -22,6 +22,7 @@
 //! cordon #1 n1 | uncordon #1 n1 | drain #1 n1 [60s] | label #1 n1 disk=ssd zone- | rm #1 n1 [by force]
 //! n1 forgets                an agent loses its replicas, as with an empty disk
 //! exit n1 web.1@1 1         a container exits with code 1 and is restarted
+//! exit n1 web.1@1 137 killed    it exits in a stop; also `stopped`, and `deaf` for a kill after an ignored signal
 //! obey                      all agents carry out their assignments and report, until nothing more changes
 //! apply #1 web replicas=2 ready=10s image=hello say=x port=80 memory=64Mi expects=5 bytes=900 level=next
 //!       partition=stop use=config:app:mode [+ db ...]
@@ -253,10 +254,17 @@ impl Script {
                 self.agent(node).images.clone_from(&images);
                 self.report(node, Report { images: Some(images), ..Report::default() })
             }
-            ["exit", node, label, code] => {
+            ["exit", node, label, code, how @ ..] => {
+                let stop = how.first().map(|how| model::Stop {
+                    took: Millis::from_secs(10),
+                    killed: *how != "stopped",
+                    ignored_signal: *how == "deaf",
+                    is_unattended: false,
+                });
                 let id = self.cluster.printer.find(label).unwrap();
                 let now = self.agent_clock(node);
-                let exits = self.agent(node).exits(id, code.parse().unwrap(), now).into_iter().collect();
+                let exits =
+                    self.agent(node).exits(id, code.parse().unwrap(), stop, now).into_iter().collect();
                 self.report(node, Report { exits, ..Report::default() })
             }
             ["read", number] => self.cluster.read(at, ReadId(numbered(number))),

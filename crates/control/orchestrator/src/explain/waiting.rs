@@ -63,7 +63,7 @@ fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
         waiting.extend(on_transfer(draft, slot));
         waiting.extend(draft.successor(slot).and_then(|new| on_successor(draft, slot, &new)));
     }
-    let stopping = draft.replicas().filter(|replica| !replica.is_kept());
+    let stopping = draft.replicas().filter(|replica| !replica.is_kept() && !replica.is_finishing);
     waiting.extend(stopping.filter(|one| !draft.wanted.left_out.contains_key(&one.slot)).map(on_stopping));
     waiting.extend(skipped_nodes::waiting_on(draft));
     waiting

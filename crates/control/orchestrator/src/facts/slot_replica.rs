@@ -41,6 +41,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) may_be_upgrading: bool,
     /// The replica has a copy of a volume that is being deleted: it was prepared for a transfer that has failed.
     pub(crate) has_discarded_copy: bool,
+    /// See [`Replica::is_finishing`].
+    pub(crate) is_finishing: bool,
     /// The node could not prepare the replica, and another node should try.
     pub(crate) needs_other_node: bool,
     /// The reason why no node can take the replica, after nodes have refused its revision or if it has a target.
@@ -58,6 +60,7 @@ impl<'a> SlotReplica<'a> {
         SlotReplica {
             node: replica.node,
             target: replica.target,
+            is_finishing: replica.is_finishing(),
             eviction,
             is_node_silent,
             silent_since: report.filter(|_| is_node_silent).map(|report| report.since),
@@ -99,6 +102,7 @@ impl<'a> SlotReplica<'a> {
             has_discarded_copy: false,
             ended_early: false,
             is_halted: false,
+            is_finishing: false,
             has_open_instruction: false,
             closed_port: None,
             may_be_upgrading: false,

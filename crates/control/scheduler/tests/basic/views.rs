@@ -213,7 +213,8 @@ fn resources_are_allocated_from_placement_until_the_replica_ends() {
     assert_eq!(node.replicas_of[&cluster.service], BTreeMap::from([(RevisionNumber(1), 1)]));
 
     // A stopping replica still needs its memory, but does not count for the spread of its service.
-    cluster.step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown });
+    cluster
+        .step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown { by: model::ScaledBy::User } });
     cluster.see(1, Phase::Stopping);
     let (_, node) = cluster.views();
     assert_eq!((node.allocated, node.replicas), (amount(0, 600), 0));
@@ -270,7 +271,8 @@ fn prepared_replica_takes_over_the_resources_of_its_predecessor() {
     cluster.create(3, 2, 1, Desired::Prepared);
     assert_eq!(cluster.views().0[0].frees, []);
 
-    cluster.step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown });
+    cluster
+        .step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown { by: model::ScaledBy::User } });
     cluster.see(1, Phase::Completed);
     cluster.step(Step::Start { id: ReplicaId(2) });
     assert_eq!(cluster.views().1.allocated, amount(0, 700));
@@ -357,11 +359,13 @@ fn host_port_is_free_only_for_the_next_replica_of_its_slot_until_the_holder_ends
     cluster.create(2, 2, 4, Desired::Running);
     assert_eq!(taken(&cluster), ["", excluded]);
     cluster.put_on_node(1);
-    cluster.step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown });
+    cluster
+        .step(Step::Stop { id: ReplicaId(1), reason: StopReason::ScaledDown { by: model::ScaledBy::User } });
     cluster.see(1, Phase::Stopping);
     cluster.create(3, 1, 4, Desired::Prepared);
     assert_eq!(taken(&cluster), ["", excluded], "slot 1 comes first");
-    cluster.step(Step::Stop { id: ReplicaId(3), reason: StopReason::ScaledDown });
+    cluster
+        .step(Step::Stop { id: ReplicaId(3), reason: StopReason::ScaledDown { by: model::ScaledBy::User } });
     assert_eq!(taken(&cluster), [excluded]);
     cluster.see(1, Phase::Removed);
     assert_eq!(taken(&cluster), [""]);

@@ -38,6 +38,7 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        is_finishing: false,
         keeps_files: false,
         allows_socketcall: false,
         instruction: Default::default(),

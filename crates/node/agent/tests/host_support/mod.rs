@@ -337,6 +337,7 @@ impl TestHost {
             restriction: None,
             attempt: None,
             skips_scripts: false,
+            is_finishing: false,
             keeps_files: false,
             allows_socketcall: false,
             instruction: Default::default(),

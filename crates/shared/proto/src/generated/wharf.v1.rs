@@ -1944,6 +1944,9 @@ pub struct Service {
     /// Present if the spec has a `scale`.
     #[prost(message, optional, tag = "19")]
     pub scaled: ::core::option::Option<Scaled>,
+    /// Present until the next clean stop of that program.
+    #[prost(message, optional, tag = "21")]
+    pub killed: ::core::option::Option<KilledProgram>,
 }
 /// A request to stop, start, pause or signal the containers of a service in place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2305,7 +2308,14 @@ pub mod stop_reason {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Surplus {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct ScaledDown {}
+    pub struct ScaledDown {
+        /// Whether autoscaling has lowered the number, and no command has concerned the replica since.
+        #[prost(bool, tag = "1")]
+        pub by_load: bool,
+        /// With `by_load`: nothing waits for the replica, so that it has the time to finish its work.
+        #[prost(bool, tag = "2")]
+        pub may_finish: bool,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Replaced {
         /// The number of a revision.
@@ -3209,6 +3219,24 @@ pub struct Stop {
     /// Whether the container was killed because it was still running after the grace period.
     #[prost(bool, tag = "2")]
     pub killed: bool,
+    /// Whether its programs have shown no sign of handling the signal.
+    #[prost(bool, tag = "3")]
+    pub ignored_signal: bool,
+    /// Whether a sleep or autoscaling has stopped it.
+    #[prost(bool, tag = "4")]
+    pub is_unattended: bool,
+}
+/// A program that was killed while it handled a stop of a sleep or of autoscaling.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KilledProgram {
+    /// That of the service at the time.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(string, tag = "2")]
+    pub container: ::prost::alloc::string::String,
+    /// The time since its stop signal.
+    #[prost(uint64, tag = "3")]
+    pub after_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageProgress {
@@ -9065,6 +9093,9 @@ pub struct Assignment {
     /// See `ServiceSpec.socketcall`.
     #[prost(bool, tag = "28")]
     pub allows_socketcall: bool,
+    /// Autoscaling has removed the replica, and it may still finish its work.
+    #[prost(bool, tag = "29")]
+    pub is_finishing: bool,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -185,6 +185,7 @@ impl State {
                 virtual_address: None,
                 last_release: None,
                 replaced_exposure: None,
+                killed: None,
                 ..(**service).clone()
             });
         }

@@ -204,7 +204,7 @@ impl State {
             StopReason::Failed { reason } => {
                 EventKind::ReplicaFailed { replica: id, slot, reason: reason.clone() }
             }
-            StopReason::ScaledDown
+            StopReason::ScaledDown { .. }
             | StopReason::Replaced { .. }
             | StopReason::Deleted
             | StopReason::NodeDown { .. }
@@ -225,7 +225,8 @@ impl State {
         changes: &mut Changes,
     ) {
         let Some(replica) = self.replicas.get(&id).cloned() else { return };
-        if !replica.desired.may_become(desired) {
+        // A second stop ends the time in which a replica may finish its work.
+        if !(replica.desired.may_become(desired) || replica.is_finishing() && desired == Desired::Stopped) {
             return;
         }
         self.put_replica(Replica { desired, stop_reason: reason, ..Replica::clone(&replica) });

@@ -233,6 +233,7 @@ impl State {
             Command::Progress { service, based_on, steps, at } => self.progress(service, based_on, steps, at),
             Command::Record { events } => {
                 for event in events {
+                    self.note_stop(&event);
                     self.record(event);
                 }
                 Ok((Outcome::Done, Changes::default()))

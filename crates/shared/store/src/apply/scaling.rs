@@ -1,6 +1,9 @@
-//! Changes of the number of replicas: by users, by the load, and by a new range.
+//! Changes of the number of replicas: by users, by the load, and by a new range. Also the programs that a shrink or a
+//! sleep has killed.
 
-use model::{EventKind, Mode, RolloutPhase, Scaled, Service, ServiceKey, ServiceSpec, Timestamp};
+use model::{
+    Event, EventKind, KilledProgram, Mode, RolloutPhase, Scaled, Service, ServiceKey, ServiceSpec, Timestamp,
+};
 
 use super::{Changes, Outcome, Rejected, stages::Stages};
 use crate::State;
@@ -56,6 +59,18 @@ impl State {
         }
         service.scaled = Some(scaled);
         self.record_service_event(at, key, EventKind::Applied { change, slot: None });
+    }
+
+    /// Updates [`Service::killed`] if an event reports the stop of a container.
+    pub(super) fn note_stop(&mut self, event: &Event) {
+        let EventKind::ContainerExited { container, stop: Some(stop), .. } = &event.kind else { return };
+        let Some(service) = event.service.as_ref().and_then(|key| self.service_mut(key)) else { return };
+        if !stop.killed {
+            service.killed.take_if(|killed| killed.container == *container);
+        } else if stop.is_unattended && !stop.ignored_signal {
+            let (generation, container) = (service.generation, container.clone());
+            service.killed = Some(KilledProgram { generation, container, after: stop.took });
+        }
     }
 }
 

@@ -255,6 +255,7 @@ impl State {
             resumes: false,
             scripts: None,
             replaced_exposure: None,
+            killed: None,
             last_release: apply.release.map(|number| LastRelease {
                 number,
                 from: None,

@@ -315,10 +315,14 @@ fn places_replicas_once_and_never_restarts_stopped_ones() {
     let replica = state.replica(ReplicaId(1)).unwrap();
     assert_eq!((replica.node, replica.placed_at), (Some(NodeId(1)), Some(Timestamp(5))));
 
-    let stop = |id| Step::Stop { id: ReplicaId(id), reason: StopReason::ScaledDown };
+    let stop =
+        |id| Step::Stop { id: ReplicaId(id), reason: StopReason::ScaledDown { by: model::ScaledBy::User } };
     steps(&mut state, "web", vec![stop(1), stop(2), Step::Start { id: ReplicaId(1) }]);
     let replica = state.replica(ReplicaId(1)).unwrap();
-    assert_eq!((replica.desired, &replica.stop_reason), (Desired::Stopped, &Some(StopReason::ScaledDown)));
+    assert_eq!(
+        (replica.desired, &replica.stop_reason),
+        (Desired::Stopped, &Some(StopReason::ScaledDown { by: model::ScaledBy::User }))
+    );
     assert_eq!(
         state.put(2, 2).unwrap().1,
         store::Changes::default(),

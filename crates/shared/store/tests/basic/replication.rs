@@ -38,7 +38,7 @@ fn any_step() -> impl Strategy<Value = Step> {
             desired: if holds { Desired::Prepared } else { Desired::Running },
         }),
         1 => id().prop_map(|id| Step::Start { id }),
-        2 => id().prop_map(|id| Step::Stop { id, reason: StopReason::ScaledDown }),
+        2 => id().prop_map(|id| Step::Stop { id, reason: StopReason::ScaledDown { by: model::ScaledBy::User } }),
         2 => id().prop_map(|id| Step::Forget { id }),
         1 => (0..4u32).prop_map(|available| Step::Progressed { available }),
         2 => Just(Step::Complete),

@@ -74,6 +74,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         scripts: None,
         last_release: None,
         replaced_exposure: None,
+        killed: None,
     }
 }
 

@@ -77,6 +77,7 @@ fn store(known: &mut Inventory, declaration: Declaration) {
                 scripts: None,
                 last_release: None,
                 replaced_exposure: None,
+                killed: None,
             };
             known.services.insert(key, service);
         }

@@ -19,7 +19,7 @@ pub fn surplus<'a>(found: &'a ServiceView, nodes: &[NodeView]) -> Vec<&'a Replic
         true => view.replica.desired == Desired::Stopped,
         false => view.replica.slot.get() > wanted,
     };
-    let is_surplus = |view: &&ReplicaView| is_unwanted(view) && may_run(view);
+    let is_surplus = |view: &&ReplicaView| is_unwanted(view) && may_run(view) && !view.replica.is_finishing();
     found.replicas.iter().filter(is_surplus).filter(|view| !is_lost(view)).collect()
 }
 

@@ -209,6 +209,7 @@ impl World {
             resumes: false,
             last_release: None,
             replaced_exposure: None,
+            killed: None,
         };
         let revision = Revision {
             number,

@@ -6,9 +6,11 @@
 //!   as needed. A new leader therefore shrinks nothing for five minutes.
 //! - Only changes of the number enter the log.
 //!
-//! Start at [`Manager::follow_loads`]; `demand` has the measurements of one service.
+//! Start at [`Manager::follow_loads`]; `demand` has the measurements of one service, and `finishing` the replicas that
+//! a shrink has removed.
 
 mod demand;
+mod finishing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +21,7 @@ use model::{
     Desired, Load, Millis, NodeId, Replica, RolloutPhase, Scaled, Service, ServiceKey, Signal, Sleep,
     Timestamp, Version,
 };
-use store::{Command, ScalingStatus, State, Step};
+use store::{ScalingStatus, State, Step};
 
 use crate::{Codec, Manager, limits, log::proposals::Origin, requests::progress};
 use demand::{Demand, Source, WINDOW};
@@ -52,6 +54,10 @@ struct Follower {
 impl Scaling {
     pub(super) fn into_services(self) -> impl Iterator<Item = ServiceKey> {
         self.services.into_keys()
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.services.keys()
     }
 
     pub(crate) fn has_work(&self, service: &ServiceKey) -> bool {
@@ -135,15 +141,18 @@ impl<C: Codec> Manager<C> {
             let (replicas, obstacle) = self.room(now, service, grown);
             follower.shortage = obstacle.map(|reason| (now, reason));
             Scaled { replicas, reason: load.clone() }
-        } else if shrunk < present && self.has_ready_slots(service, shrunk) {
+        } else if shrunk < present && service.rollout.phase.is_over() && self.has_ready_slots(service, shrunk)
+        {
             Scaled { replicas: shrunk, reason: "the highest load of the last 5 minutes".to_owned() }
         } else {
             Scaled { replicas: present, reason: String::new() }
         };
         let replicas = next.replicas;
-        if replicas != present && self.propose_command(scaling(service, next, now), Origin::Internal).is_ok()
-        {
-            follower.demand.replicas = replicas;
+        if replicas != present {
+            let steps = [Step::Scale(next)].into_iter().chain(self.let_finish(service, replicas)).collect();
+            if self.propose_command(progress(service, steps, now), Origin::Internal).is_ok() {
+                follower.demand.replicas = replicas;
+            }
         }
         let trouble = match (&follower.shortage, missing) {
             (Some((_, reason)), _) => {
@@ -231,7 +240,8 @@ impl<C: Codec> Manager<C> {
         let waiting: u32 = unfit(before).iter().map(|it| it.count).sum();
         let obstacle = |replicas: u32| {
             let (mut after, scaled) = (before.clone(), Scaled { replicas, reason: String::new() });
-            let applied = after.apply(Version(before.version().0 + 1), scaling(service, scaled, now));
+            let command = progress(service, vec![Step::Scale(scaled)], now);
+            let applied = after.apply(Version(before.version().0 + 1), command);
             if applied.is_err() || limits::check((before, &after), [&service.key.namespace]).is_err() {
                 return Some(format!("the limits of namespace {} allow no more", service.key.namespace));
             }
@@ -251,8 +261,4 @@ impl<C: Codec> Manager<C> {
         let fitting = service.replicas() + further.partition_point(|count| obstacle(*count).is_none()) as u32;
         (fitting, obstacle(fitting + 1))
     }
-}
-
-fn scaling(service: &Service, scaled: Scaled, now: Timestamp) -> Command {
-    progress(service, vec![Step::Scale(scaled)], now)
 }

@@ -43,9 +43,9 @@ pub(super) fn excess(
     (total.amount > allowed.saturating_mul(FACTOR)).then_some(total.amount)
 }
 
-/// Whether a replica was told to stop, on a node that is not down.
+/// Whether a replica was told to stop, on a node that is not down. Requests do not add to those that finish their work.
 pub(super) fn is_stopping(state: &State, replica: &Replica) -> bool {
-    replica.desired == Desired::Stopped && state.is_on_live_node(replica)
+    replica.desired == Desired::Stopped && !replica.is_finishing() && state.is_on_live_node(replica)
 }
 
 fn starts_replicas(before: &State, changed: &Service) -> bool {

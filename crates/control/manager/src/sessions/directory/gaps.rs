@@ -155,7 +155,7 @@ fn is_stopped_by_plan(replica: &Replica) -> bool {
         | StopReason::Misplaced { .. }
         | StopReason::Surplus
         | StopReason::VolumesCopied => true,
-        StopReason::ScaledDown
+        StopReason::ScaledDown { .. }
         | StopReason::Failed { .. }
         | StopReason::Deleted
         | StopReason::NodeDown { .. } => false,

@@ -1,7 +1,7 @@
 //! Keeps as many slots filled as the service wants: stops surplus replicas, fills vacant slots, and replaces replicas
 //! that have failed for good.
 
-use model::{Desired, IdSource, Phase, RolloutPhase, Slot, StopReason, Timestamp};
+use model::{Desired, IdSource, Phase, RolloutPhase, ScaledBy, Slot, StopReason, Timestamp};
 
 use crate::{
     facts::{
@@ -23,7 +23,7 @@ pub(crate) fn stop_surplus(draft: &mut Draft<'_>) {
     for replica in draft.surplus().iter().rev() {
         if members::obstacle(draft, replica).is_none() {
             let reason = draft.wanted.leaving.get(&replica.slot).cloned();
-            draft.stop(replica, reason.unwrap_or(StopReason::ScaledDown));
+            draft.stop(replica, reason.unwrap_or(StopReason::ScaledDown { by: ScaledBy::User }));
         }
     }
 }

@@ -27,14 +27,24 @@ pub(crate) fn is_free(draft: &Draft<'_>, slot: Slot) -> bool {
     is_its_turn && !draft.transfer(slot).is_some_and(Transfer::is_switching)
 }
 
-/// Whether none of the slot's replicas runs, except those that were given up with their node or their data. A prepared replica
+/// Whether none of the slot's replicas runs, except those that were given up with their node or their data, and
+/// those that finish their work after a shrink. A prepared replica
 /// may start only then, even if the service uses start-first now: its node reserved the resources of its
 /// predecessor for it.
 pub(crate) fn is_vacated(draft: &Draft<'_>, slot: Slot) -> bool {
     let is_out_of_the_way = |replica: &SlotReplica<'_>| {
         let is_given_up = !replica.is_kept() && (replica.eviction.is_lost() || replica.has_discarded_copy);
         let may_return = replica.eviction.is_lost() && failback::awaited_until(draft, replica).is_some();
-        replica.stays_ended() || replica.desired == Desired::Prepared || is_given_up || may_return
+        let may_overlap = replica.is_finishing
+            && draft
+                .state
+                .revision(&draft.service.key, replica.revision)
+                .is_some_and(|it| !it.template.runs_once());
+        may_overlap
+            || replica.stays_ended()
+            || replica.desired == Desired::Prepared
+            || is_given_up
+            || may_return
     };
     draft.slot(slot).iter().all(is_out_of_the_way)
 }

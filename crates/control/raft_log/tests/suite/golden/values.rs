@@ -102,7 +102,7 @@ fn events() -> Vec<Event> {
 
 fn stop_reasons() -> [StopReason; 4] {
     [
-        StopReason::ScaledDown,
+        StopReason::ScaledDown { by: model::ScaledBy::User },
         StopReason::Replaced { by: RevisionNumber(2) },
         StopReason::Failed { reason: "exit code 1".into() },
         StopReason::Deleted,
@@ -313,6 +313,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         scripts: None,
         last_release: None,
         replaced_exposure: None,
+        killed: None,
     }
 }
 
@@ -545,6 +546,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        is_finishing: false,
         keeps_files: false,
         allows_socketcall: false,
         instruction: Default::default(),

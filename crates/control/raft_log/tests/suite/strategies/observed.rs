@@ -137,7 +137,12 @@ fn container() -> impl Strategy<Value = ContainerObserved> {
 }
 
 pub(crate) fn stop() -> impl Strategy<Value = Stop> {
-    (span(), any::<bool>()).prop_map(|(took, killed)| Stop { took, killed })
+    (span(), any::<[bool; 3]>()).prop_map(|(took, [killed, ignored_signal, is_unattended])| Stop {
+        took,
+        killed,
+        ignored_signal,
+        is_unattended,
+    })
 }
 
 pub(crate) fn exit() -> impl Strategy<Value = Exit> {
@@ -198,6 +203,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
                 })
             }),
             skips_scripts: pick % 5 == 0,
+            is_finishing: pick % 3 == 0,
             keeps_files: pick % 7 == 0,
             allows_socketcall: pick % 11 == 0,
             instruction: if pick % 2 == 0 {

@@ -69,6 +69,11 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 scripts,
                 last_release: None,
                 replaced_exposure: None,
+                killed: instruction.grace.map(|after| model::KilledProgram {
+                    generation: Generation(counters.0),
+                    container: "main".parse().unwrap(),
+                    after,
+                }),
             },
         )
 }
@@ -240,7 +245,9 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
 
 pub(crate) fn stop_reason() -> impl Strategy<Value = StopReason> {
     prop_oneof![
-        Just(StopReason::ScaledDown),
+        Just(StopReason::ScaledDown { by: model::ScaledBy::User }),
+        any::<bool>()
+            .prop_map(|may_finish| StopReason::ScaledDown { by: model::ScaledBy::Load { may_finish } }),
         number().prop_map(|by| StopReason::Replaced { by }),
         text().prop_map(|reason| StopReason::Failed { reason }),
         Just(StopReason::Deleted),

@@ -243,6 +243,7 @@ pub(super) mod tests {
                 may_have_started: true,
             }),
             skips_scripts: false,
+            is_finishing: false,
             keeps_files: false,
             allows_socketcall: false,
             instruction: Default::default(),

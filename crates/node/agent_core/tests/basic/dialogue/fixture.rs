@@ -18,6 +18,8 @@ pub(super) struct Templates {
     with_data: Vec<String>,
     /// The timing of the main container, and whether it initializes.
     timings: BTreeMap<String, (CheckTiming, bool)>,
+    /// The templates whose stopped replicas may finish their work.
+    finishing: Vec<String>,
     /// The volume that takes the files of a stopped replica.
     next_volumes: BTreeMap<String, (Name, CopyId)>,
 }
@@ -32,6 +34,7 @@ impl Templates {
             ("template", [name, options @ ..]) => {
                 self.by_name.insert(name.to_string(), template(options));
             }
+            ("may-finish", names) => self.finishing = names.iter().map(ToString::to_string).collect(),
             ("keeps-files", [name]) => self.keep_files.push(name.to_string()),
             ("next-volume", [template, volume, copy]) => {
                 self.next_volumes.insert(template.to_string(), (name(volume), CopyId(copy.parse().unwrap())));
@@ -92,6 +95,7 @@ impl Templates {
             is_stop_first: self.stop_first.iter().any(|name| name == template),
             restriction: None,
             skips_scripts: false,
+            is_finishing: desired == Desired::Stopped && self.finishing.iter().any(|name| name == template),
             keeps_files: self.keep_files.iter().any(|name| name == template),
             allows_socketcall: false,
             instruction: Default::default(),

@@ -55,11 +55,12 @@ impl Dialogue {
         let (command, rest) = words.split_first().unwrap();
         match *command {
             // template NAME key=value..., container NAME ROLE CONTAINER key=value...
-            // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
+            // may-finish NAME...: the stops of only these templates are those of a shrink.
             // timing NAME [initializes] [until-listening] [period=MILLISECONDS] [interval=MILLISECONDS]
             // keeps-files NAME
             // next-volume NAME VOLUME COPY: comes with the stop of its replicas.
-            "template" | "container" | "attempts" | "keeps-files" | "next-volume" | "timing" => {
+            "template" | "container" | "attempts" | "keeps-files" | "may-finish" | "next-volume"
+            | "timing" => {
                 self.templates.define(command, rest);
                 vec![]
             }
@@ -141,6 +142,15 @@ impl Dialogue {
                     id: container(rest[0]),
                     ports: agent_core::Ports { loopback_only: addresses, ..Default::default() },
                 })
+            }
+            // signal ID handled|ignored|withheld
+            "signal" => {
+                let effect = match rest[1] {
+                    "ignored" => agent_core::SignalEffect::Ignored,
+                    "withheld" => agent_core::SignalEffect::Withheld,
+                    _ => agent_core::SignalEffect::Handled,
+                };
+                self.send(Event::SignalObserved { id: container(rest[0]), effect })
             }
             // listens ID
             "listens" => {

@@ -557,6 +557,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        is_finishing: false,
         keeps_files: false,
         allows_socketcall: false,
         instruction: Default::default(),
