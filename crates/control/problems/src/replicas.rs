@@ -119,6 +119,21 @@ impl Workload<'_> {
         Some(problem)
     }
 
+    /// Returns the problem of [`Service::killed`]. The next change of the service ends it.
+    pub(super) fn killed_program(&self) -> Option<Problem> {
+        let killed = self.service.killed.as_ref().filter(|it| it.generation == self.service.generation)?;
+        let name = &killed.container;
+        let program =
+            if name.as_str() == "main" { "its program".to_owned() } else { format!("container {name}") };
+        let reason = format!(
+            "{program} was killed in a shrink or a sleep, because it still ran {} after its stop signal; \
+             `stop_grace_period` (in a manifest, `stopGrace`) gives its work more time",
+            roughly(killed.after)
+        );
+        let problem = self.problem(ProblemKind::StopTimeout, model::Severity::Warning, reason);
+        Some(Problem { command: format!("wharf events {}", self.service.key), ..problem })
+    }
+
     fn after_change(&self, revision: model::RevisionNumber) -> String {
         releases::after_change(self.view, self.service, revision, self.now).unwrap_or_default()
     }

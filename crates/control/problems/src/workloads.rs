@@ -57,6 +57,7 @@ pub(super) fn problems(
                 workload.missing_primary(),
                 runs::missed(service),
                 workload.maintenance(),
+                workload.killed_program(),
             ]
             .into_iter()
             .flatten(),

@@ -245,7 +245,8 @@ impl Replica {
                     is_unattended,
                 };
                 // A sleep is no event, unless its program has not ended in time, now or the last time.
-                if stop.killed || was_killed || !self.is_asleep() {
+                let is_late = (stop.killed || was_killed) && self.stop_grace() > Millis::ZERO;
+                if is_late || !self.is_asleep() {
                     out.exits.push(self.exit_report(index, exit, Some(stop)));
                 }
             }

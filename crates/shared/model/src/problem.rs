@@ -217,6 +217,8 @@ kinds! {
     ReplicaAvoided = "replica-avoided", "Replica answers with errors";
     /// A service with `scale` needs more replicas than it can get, or its load cannot be measured.
     Scaling = "scaling", "Cannot follow the load";
+    /// A program was killed in a sleep or a shrink, because it needed more than its grace period.
+    StopTimeout = "stop-timeout", "Program killed while it stopped";
     RunFailed = "run-failed", "Job failed";
     RunMissed = "run-missed", "Scheduled run missed";
     RouteFailed = "route-failed", "Route failed";

@@ -156,9 +156,11 @@ impl<C: Codec> Manager<C> {
             let EventKind::ContainerExited { replica, stop: Some(stop), .. } = &mut event.kind else {
                 continue;
             };
-            let reason = self.state.replica(*replica).and_then(|replica| replica.stop_reason.as_ref());
-            stop.is_unattended |=
-                matches!(reason, Some(StopReason::ScaledDown { by: ScaledBy::Load { .. } }));
+            // Without a grace period, the kill is what the user has asked for.
+            stop.is_unattended |= self.state.replica(*replica).is_some_and(|replica| {
+                matches!(replica.stop_reason, Some(StopReason::ScaledDown { by: ScaledBy::Load { .. } }))
+                    && self.state.template_of(replica).is_some_and(|it| it.stop_grace > model::Millis::ZERO)
+            });
             if self.state.level() < FeatureLevel::LEVEL_27 {
                 (stop.is_unattended, stop.ignored_signal) = (false, false);
             }
