@@ -211,7 +211,7 @@ fn a_deploy_says_why_a_running_replica_is_unhealthy_and_names_a_killed_one() {
     );
     shop.ok("V=one wharf up -d");
     shop.wait_for("wharf logs web", "serves one");
-    shop.says("V=two wharf up -d", 0, &["web.1 was killed", "stop_grace_period"]);
+    shop.says("V=two wharf up -d", 0, &["web.1 was killed", "ignores its stop signal"]);
     shop.ok("touch log; V=bad wharf up -d >log 2>&1 &");
     for part in ["web.1 runs, but is not healthy", "| serves bad", "check | lacks table bad", "`preDeploy`"] {
         shop.wait_for("cat log", part);

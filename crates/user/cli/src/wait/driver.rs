@@ -21,9 +21,12 @@ use super::{
 };
 use crate::{
     exit::{Code, Failure},
-    output::{eprint, progress::Progress},
+    output::{eprint, progress::Progress, warn_of},
     signals::Signals,
 };
+
+/// The longest wait for the event about a kill that a status already shows.
+const COMMIT_TIME: Duration = Duration::from_secs(2);
 
 pub struct Driver {
     pub progress: Progress,
@@ -33,6 +36,8 @@ pub struct Driver {
     pub left: Duration,
     /// The services whose exits and failures [`Driver::watch`] explains with their last log lines.
     pub explained: Vec<WaitTarget>,
+    /// Whether [`Driver::watch`] warns of programs that are killed at the end of their grace period.
+    pub names_kills: bool,
     timeout: Duration,
     began: Instant,
     next_tick: Instant,
@@ -48,6 +53,7 @@ impl Driver {
             ended,
             left: timeout,
             explained: Vec::new(),
+            names_kills: false,
             timeout,
             began,
             next_tick: began,
@@ -168,7 +174,11 @@ impl Driver {
         overdue: &str,
         mut judge: impl AsyncFnMut(&mut Client, &ClusterStatus) -> Result<Vec<Verdict>, client::Error>,
     ) -> Result<Code, Failure> {
-        let query = if self.explained.is_empty() { query } else { query.with_events(EVENT_LIMIT) };
+        let query = if self.explained.is_empty() && !self.names_kills {
+            query
+        } else {
+            query.with_events(EVENT_LIMIT)
+        };
         let mut exits = ExitReporter::default();
         let (mut watch, mut last) = (StatusWatch::after_change(client, &query), None);
         while self.next_round() {
@@ -183,6 +193,16 @@ impl Driver {
             for (index, name) in names.iter().enumerate() {
                 self.update(name, verdicts.get(index).cloned(), || overdue.to_owned());
             }
+        }
+        let committed_by = Instant::now() + COMMIT_TIME;
+        while self.names_kills
+            && last.as_ref().is_some_and(|answer| exits.lacks_kill(answer))
+            && let Ok(Ok(newer)) = timeout_at(committed_by, watch.next()).await
+        {
+            last = Some(newer);
+        }
+        if let Some(answer) = last.as_ref().filter(|_| self.names_kills) {
+            warn_of(&exits.kills(answer));
         }
         for key in self.explained.iter().map(WaitTarget::service) {
             if self.ended.get(&key.to_string()) != Some(&Outcome::Done)

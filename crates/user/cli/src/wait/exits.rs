@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::{
     Client,
     display::{container_name, slot_name},
+    query::{self, StatusQuery},
     status::{ClusterStatus, ReplicaView, ServiceView},
     text::printable,
     wait::{
@@ -16,17 +17,23 @@ use client::{
     },
 };
 use model::{
-    EventKind, Exit, ExitCause, Name, Phase, Replica, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey,
-    Timestamp, waiting::roughly,
+    EventKind, Exit, ExitCause, Millis, Name, Phase, Replica, ReplicaId, RevisionNumber, RolloutPhase,
+    ServiceKey, Timestamp, waiting::roughly,
 };
 
 use super::{WaitTarget, runs::RunOutputs};
-use crate::output::{is_quiet, progress::Progress, report};
+use crate::output::{is_quiet, progress::Progress, report, warn_of};
 
 /// The number of events to request with each status.
 pub const EVENT_LIMIT: u32 = 100;
 /// The maximum number of exits that are reported individually for each service.
 const MAX_REPORTED_EXITS: usize = 10;
+
+/// A kill within this time was asked for, by `kill` or a grace period of 0.
+const SHORTEST_GRACE: Millis = Millis::from_secs(1);
+const KILLED: ExitCause = ExitCause::Signal(9);
+const MORE_TIME: &str = "`stop_grace_period` (in a manifest, `stopGrace`) gives its work more time";
+const LET_IT_END: &str = "check its `stop_signal`, or let `init: true` end a program without a handler";
 
 /// Remembers the reported exits.
 #[derive(Default)]
@@ -71,6 +78,7 @@ impl ExitReporter {
         answer: &ClusterStatus,
         progress: &mut Progress,
     ) {
+        self.began.get_or_insert(answer.now);
         let new: Vec<NewExit> =
             targets.into_iter().flat_map(|target| self.find_new(target, answer)).collect();
         for NewExit { service, replica, heading, cause, has_run } in new {
@@ -160,21 +168,44 @@ impl ExitReporter {
         }
     }
 
-    /// Returns a warning for each service with an old replica that was killed at the end of its grace period, or that has
-    /// used most of it. The wait does not last until such replicas have ended.
+    /// Whether a status shows a kill without its event, which the servers are still committing.
+    pub(super) fn lacks_kill(&self, answer: &ClusterStatus) -> bool {
+        let is_recent = |at: Timestamp| self.began.is_some_and(|began| at >= began);
+        let has_event = |id: ReplicaId| {
+            answer.events.iter().filter(|event| is_recent(event.at)).any(
+                |event| matches!(event.kind, Some(EventKind::ContainerExited { replica, .. }) if replica == id),
+            )
+        };
+        let views = answer.services.iter().flat_map(|found| &found.replicas);
+        views.filter(|view| view.replica.run.is_none()).filter_map(|view| view.observed.as_ref()).any(
+            |seen| {
+                let mut exits = seen.containers.iter().filter_map(|container| container.last_exit.as_ref());
+                exits.any(|exit| exit.cause == KILLED && is_recent(exit.at)) && !has_event(seen.replica)
+            },
+        )
+    }
+
+    /// Returns a warning for each service with a program that was killed at the end of its grace period, or with an old
+    /// replica that has used most of it. The wait of a deploy does not last until such replicas have ended.
     pub(super) fn kills(&self, answer: &ClusterStatus) -> Vec<String> {
         let mut warnings = BTreeMap::new();
         for event in answer.events.iter().filter(|event| self.began.is_some_and(|began| event.at >= began)) {
             if let Some(EventKind::ContainerExited { slot, container, stop: Some(stop), .. }) = &event.kind
-                && let Some(key) =
-                    event.service.as_ref().filter(|key| stop.killed && self.awaited.contains_key(key))
+                && let Some(key) = &event.service
+                && stop.killed
+                && stop.took >= SHORTEST_GRACE
             {
                 let (name, took) =
                     (container_name(key, Some(slot.get()), container.as_str()), roughly(stop.took));
-                warnings.insert(
-                    key,
-                    format!("{name} was killed, because it still ran {took} after its stop signal"),
-                );
+                let text = match stop.ignored_signal {
+                    true => format!(
+                        "{name} was killed after {took}, because it ignores its stop signal; {LET_IT_END}"
+                    ),
+                    false => format!(
+                        "{name} was killed, because it still ran {took} after its stop signal; {MORE_TIME}"
+                    ),
+                };
+                warnings.insert(key, text);
             }
         }
         for found in answer.services.iter().filter(|found| self.awaited.contains_key(&found.service.key)) {
@@ -182,13 +213,15 @@ impl ExitReporter {
                 let grace = found.revision(replica.revision)?.template.stop_grace;
                 let has_used_most = answer.now.since(*self.stopping_since.get(&replica.id)?).0 > grace.0 / 2;
                 has_used_most.then(|| {
-                    format!("{} still runs, and is killed {grace} after its stop signal", slot_name(replica))
+                    format!(
+                        "the old {} still runs, and is killed {grace} after its stop signal; {MORE_TIME}",
+                        slot_name(replica)
+                    )
                 })
             });
             warnings.extend(late.map(|text| (&found.service.key, text)));
         }
-        let advice = "`stop_grace_period` (in a manifest, `stopGrace`) gives its work more time";
-        warnings.into_values().map(|text| format!("the old {text}; {advice}")).collect()
+        warnings.into_values().collect()
     }
 
     fn find_new(&mut self, target: &WaitTarget, answer: &ClusterStatus) -> Vec<NewExit> {
@@ -241,9 +274,18 @@ impl ExitReporter {
     }
 }
 
+/// Warns of the programs of a namespace that were killed since this time of the servers.
+pub async fn warn_of_kills(client: &mut Client, of: &Name, since: Timestamp) -> Result<(), client::Error> {
+    let answer = query::status(client, StatusQuery::namespace(of).with_events(EVENT_LIMIT)).await?;
+    warn_of(&ExitReporter { began: Some(since), ..ExitReporter::default() }.kills(&answer));
+    Ok(())
+}
+
 fn stopping(found: &ServiceView) -> impl Iterator<Item = &Replica> {
-    let is_stopping =
-        |view: &&ReplicaView| view.observed.as_ref().is_some_and(|seen| seen.phase == Phase::Stopping);
+    let is_stopping = |view: &&ReplicaView| {
+        view.observed.as_ref().is_some_and(|seen| seen.phase == Phase::Stopping)
+            && !view.replica.is_finishing()
+    };
     found.replicas.iter().filter(is_stopping).map(|view| &view.replica)
 }
 

@@ -26,8 +26,8 @@ use client::{
 };
 use model::{ServiceKey, WaitingOn};
 
-pub use self::driver::Driver;
 use self::{checks::CheckReporter, exits::ExitReporter, runs::RunOutputs};
+pub use self::{driver::Driver, exits::warn_of_kills};
 use crate::{
     args::Waiting,
     exit::{Code, Failure},

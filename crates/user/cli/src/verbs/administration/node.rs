@@ -121,7 +121,9 @@ pub(crate) async fn drain(client: &mut Client, drain: args::Drain) -> Result<Cod
     let continues = "the drain continues, and can be cancelled with `wharf node uncordon`";
     let waiting =
         async |driver: &mut Driver| driver.watch(client, StatusQuery::all(), &bare, overdue, judge).await;
-    Driver::new(Progress::new(), timeout).until_ctrl_c(continues, waiting).await
+    let mut driver = Driver::new(Progress::new(), timeout);
+    driver.names_kills = true;
+    driver.until_ctrl_c(continues, waiting).await
 }
 
 /// Sends the change, and returns the name of the node.

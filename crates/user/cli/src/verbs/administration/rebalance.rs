@@ -140,6 +140,7 @@ async fn wait(client: &mut Client, moves: &mut [Move], timeout: Duration) -> Res
     };
     let names: Vec<String> = open().map(Move::name).collect();
     let mut driver = Driver::new(Progress::new(), timeout);
+    driver.names_kills = true;
     let overdue = "not moved within the timeout; the move continues";
     let continues = "the moves continue, and `wharf get replicas` shows them";
     let code = driver

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::{
     Client,
+    query::{self, StatusQuery},
     volumes::{POLL_INTERVAL, VolumeView},
     wait::moves,
 };
@@ -17,7 +18,7 @@ use super::{copies::change, get, project::Scope};
 use crate::{
     exit::{Code, Failure},
     output::{eprint, progress::Progress, say, warn_of},
-    wait::Driver,
+    wait::{Driver, warn_of_kills},
 };
 
 /// Starts a move, and waits for all volumes that it takes along.
@@ -60,6 +61,7 @@ async fn follow(client: &mut Client, key: &VolumeKey, node: &str, wait: bool) ->
         return Ok(Code::Done);
     }
     let continues = format!("the move continues, and `wharf volume cancel {key}` ends it");
+    let began = query::status(client, StatusQuery::nodes()).await?.now;
     let waiting = async |driver: &mut Driver| {
         while let Some(step) = moves::of_volume(&get(client, key).await?, node)? {
             driver.progress.show(&key.to_string(), &step);
@@ -67,6 +69,7 @@ async fn follow(client: &mut Client, key: &VolumeKey, node: &str, wait: bool) ->
         }
         driver.progress.clear();
         say(format_args!("volume {key} is on node {node}"));
+        warn_of_kills(client, &key.namespace, began).await?;
         Ok(Code::Done)
     };
     Driver::new(Progress::of_transfer(), Duration::MAX).until_ctrl_c(&continues, waiting).await

@@ -344,6 +344,9 @@ impl<'a> Containers<'a> {
             .iter()
             .filter(|(goal, _)| matches!(goal, Goal::Ready | Goal::ReadyIn(_) | Goal::ReadyUnlessUnhealthy));
         driver.explained = awaited.map(|(_, key)| WaitTarget::Available { service: key.clone() }).collect();
+        driver.names_kills = goals.iter().any(|(goal, _)| {
+            matches!(goal, Goal::CarriedOut(given) if matches!(given.operation, Operation::Stop | Operation::Restart))
+        });
         let judge = async |_: &mut Client, answer: &client::status::ClusterStatus| {
             Ok(goals.iter().map(|(goal, key)| evaluate(*goal, answer.service(key), &answer.nodes)).collect())
         };
