@@ -39,6 +39,7 @@ mod policies;
 mod port_options;
 mod ports;
 mod primary;
+mod programs;
 mod pushes;
 mod readme;
 mod recoveries;

@@ -20,7 +20,7 @@
 //! trial for 4s 1=200 2=500   plans every 100 ms and answers its trial requests; other revisions give no status
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
 //!                         failing CODE (its sidecar is still being stopped), completed, stopping, removed,
-//!                         unchanged, changed (its volume), instructed, listening, primary, standby, saying WORDS (a wait), noting WORDS;
+//!                         unchanged, changed (its volume), instructed, listening, closed PORT, primary, standby, saying WORDS (a wait), noting WORDS;
 //!                         web.*@1 selects all kept replicas of revision 1
 //! advance 30s | set back 10m          set back: the leader sets the time back, and converts its observations
 //! node n1 silent | node n1 ready
@@ -278,7 +278,8 @@ impl Script {
                 ["instructed"] => seen.instruction = last,
                 ["primary"] => seen.is_primary = true,
                 ["standby"] => seen.is_primary = false,
-                ["listening"] => seen.listens = true,
+                ["listening"] => (seen.listens, seen.closed_ports) = (true, Vec::new()),
+                ["closed", port] => seen.closed_ports = vec![port.parse().unwrap()],
                 ["unready"] => crate::support::unready(seen, now),
                 [kind @ ("slow" | "overloaded" | "busy")] => {
                     crate::support::unready(seen, now);
