@@ -372,7 +372,7 @@ fn timeouts() -> Record<RouteTimeouts> {
         .field("idle", "The longest silence in a body or a WebSocket.", up_to_a_day(), lens!(idle))
         .field(
             "hold",
-            "How long a request waits while no replica is ready for a planned reason, such as a stop-first update.",
+            "How long a request waits for a replica that is starting, or is missing for a planned reason such as a stop-first update.",
             up_to_an_hour(),
             lens!(hold),
         )
