@@ -132,6 +132,28 @@ mod full {
             }
         }
     }
+
+    /// Sixteen programs stop at once, within the default grace period, so they need both processors.
+    mod exclusive {
+        use super::*;
+
+        mod needs_programs {
+            use super::*;
+
+            #[test]
+            fn real_programs_stop_cleanly_and_keep_their_writes_in_each_step() {
+                passes("programs", &[]);
+            }
+
+            mod needs_oracle {
+                #[test]
+                #[ignore = "it checks only the scenario's own expectations, and needs Docker: tests/run long"]
+                fn real_programs_log_the_expected_lines_under_docker() {
+                    super::passes("programs", &["--docker"]);
+                }
+            }
+        }
+    }
 }
 
 mod needs_optimized {
