@@ -65,7 +65,10 @@ impl Gaps {
         let new = state
             .replicas_of(key)
             .filter(|replica| replica.run.is_none() && replica.desired == Desired::Running);
-        let seen: Vec<_> = new.filter_map(|replica| observed.replica(replica.id)).collect();
+        // In a restart, the old program listens until its node has carried out the instruction.
+        let is_old = |seen: &Observed| seen.instruction.number < service.instruction.number;
+        let seen: Vec<_> =
+            new.filter_map(|replica| observed.replica(replica.id)).filter(|seen| !is_old(seen)).collect();
         if seen.iter().any(|seen| seen.address.is_some()) && self.starting.insert(key.clone()) {
             self.ends.set(key, Some(now + Millis(service.spec.update.healthy_deadline.0 / 2)));
         }
