@@ -38,7 +38,7 @@ class Program:
     # A shell command that prints all items. Without one, the program must log each item that it has served.
     read: str | None = None
     # The pause between two writes. Clients that are slow to start have a longer one.
-    pause_s: float = 0.4
+    pause_s: float = 0.5
     reload_signal: str | None = None
     # Whether the program opens a port before it can serve its client. The manual asks for a health check then.
     listens_early: bool = False

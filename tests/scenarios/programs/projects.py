@@ -2,7 +2,9 @@
 
 import itertools
 import json
+import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -12,6 +14,8 @@ from scenarios.programs.clients import BROKER
 from scenarios.programs.images import image_of
 from scenarios.programs.program import Entrance, Event, Program
 
+# Each reading of a log repeats this much of the previous one, for lines that were still on their way.
+LOG_OVERLAP_S = 30
 DOCKER_RANGE = "172.30.0.0/16"
 DOCKER_NUMBERS = itertools.count(1)
 
@@ -62,6 +66,8 @@ class WharfProject(Project):
         port = 80 if program.entrance is Entrance.ROUTE else program.port
         super().__init__(program, cluster.folder, address_of(cluster.hosts[0]), port)
         self.cluster = cluster
+        self.lines: Counter[str] = Counter()
+        self.last_reading = time.monotonic()
         if program.entrance is Entrance.ROUTE:
             self.extend("x-wharf", {"routes": [{"host": f"{self.name}.test", "port": program.port, "tls": "none"}]})
         elif program.entrance is Entrance.PORT:
@@ -76,8 +82,12 @@ class WharfProject(Project):
         return self.cluster.wharf(*words, "-n", self.name).stdout
 
     def log(self) -> list[str]:
-        entries = map(json.loads, self.wharf("logs", self.name, "--since", "24h", "-o", "json").splitlines())
-        return [f"{entry['at']} {entry['text']}" for entry in entries]
+        now = time.monotonic()
+        since = f"{now - self.last_reading + LOG_OVERLAP_S:.0f}s"
+        entries = map(json.loads, self.wharf("logs", self.name, "--since", since, "-o", "json").splitlines())
+        self.lines |= Counter(f"{entry['at']} {entry['text']}" for entry in entries)
+        self.last_reading = now
+        return list(self.lines.elements())
 
     def replicas(self) -> list[dict]:
         """Returns the replicas that have not been told to stop."""

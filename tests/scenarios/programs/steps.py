@@ -1,4 +1,4 @@
-"""The steps of the life of a program. Each acts on all its programs at once, and states what they must then have logged."""
+"""The steps of the life of a program. Each acts on all its programs, and states what they must then have logged."""
 
 import json
 import signal
@@ -13,6 +13,8 @@ from scenarios.programs.program import Entrance, Event, Program
 from scenarios.programs.subjects import Gap, Subject, each
 
 FIRST_HOST, SECOND_HOST = 1, 2
+# Beside more starts on two processors, a program can be too slow to stop within its grace period.
+RESTARTS_AT_ONCE = 5
 RESTART = (Event.STOP, Event.START)
 # A backup has the files of a running program.
 RESTORE = (*RESTART, Event.RECOVERY)
@@ -28,6 +30,16 @@ class Step(NamedTuple):
 
 def for_each(action: Callable[[Subject], None]) -> Callable[[Sequence[Subject]], None]:
     return partial(each, action=action)
+
+
+def in_turns(action: Callable[[Subject], None]) -> Callable[[Sequence[Subject]], None]:
+    """Like `for_each`, for an action that restarts a program. Its turn lasts until it answers again."""
+
+    def take_turn(subject: Subject) -> None:
+        action(subject)
+        subject.await_answers()
+
+    return partial(each, action=take_turn, at_once=RESTARTS_AT_ONCE)
 
 
 def start(subject: Subject) -> None:
@@ -136,20 +148,20 @@ def time_out_checks(subject: Subject) -> None:
 
 FIRST_START = Step("first start", for_each(start), [Event.INITIALIZATION, Event.START], Gap.OUTAGE)
 RELOAD = Step("reload", for_each(reload), [Event.RELOAD], Gap.NONE, lambda program: program.reload_signal is not None)
-STOP = Step("stop and start", for_each(stop_and_start), RESTART, Gap.OUTAGE)
+STOP = Step("stop and start", in_turns(stop_and_start), RESTART, Gap.OUTAGE)
 
 
 def steps_under_docker() -> list[Step]:
     """Returns the steps that Docker has too, and after which it still has the log."""
-    return [FIRST_START, Step("restart", for_each(restart), RESTART, Gap.OUTAGE), RELOAD, STOP]
+    return [FIRST_START, Step("restart", in_turns(restart), RESTART, Gap.OUTAGE), RELOAD, STOP]
 
 
 def steps_under_wharf(cluster: Cluster) -> list[Step]:
     """The health check comes last, because the official images have none."""
     return [
         FIRST_START,
-        Step("deploy", for_each(deploy), RESTART, Gap.PLANNED),
-        Step("restart", for_each(restart), RESTART, Gap.PLANNED),
+        Step("deploy", in_turns(deploy), RESTART, Gap.PLANNED),
+        Step("restart", in_turns(restart), RESTART, Gap.PLANNED),
         RELOAD,
         STOP,
         Step("interrupted exec", for_each(interrupt_exec), [], Gap.NONE),
@@ -159,6 +171,6 @@ def steps_under_wharf(cluster: Cluster) -> list[Step]:
         Step("backup and restore", partial(back_up_and_restore, cluster), RESTORE, Gap.PLANNED, Program.has_volume),
         # A worker sleeps only with a site.
         Step("sleep and wake", for_each(sleep_and_wake), RESTART, Gap.WAKE, lambda program: program.entrance is not Entrance.QUEUE),
-        Step("deploy of a check", for_each(add_check), RESTART, Gap.PLANNED),
+        Step("deploy of a check", in_turns(add_check), RESTART, Gap.PLANNED),
         Step("checks that time out", for_each(time_out_checks), [], Gap.NONE),
     ]

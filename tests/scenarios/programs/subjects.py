@@ -52,8 +52,9 @@ class Subject:
         return list((Counter(self.log) - self.judged_lines).elements())
 
     def judge(self, events: Sequence[Event], gap: Gap) -> None:
-        self.client.resume()
-        self.attempt(Subject.await_answers)
+        if not self.is_lost:
+            self.client.resume()
+            self.attempt(Subject.await_answers)
         self.attempt(lambda _: wait_for("its log", lambda: self.expect_lines(events), LOG_PATIENCE_S))
         if not self.is_lost:
             self.attempt(Subject.expect_items)
@@ -123,7 +124,7 @@ class Subject:
         return not faults
 
 
-def each(subjects: Sequence[Subject], action: Callable[[Subject], object]) -> None:
-    """Runs the action for all subjects at once. A failure becomes a fault of its subject."""
-    with ThreadPoolExecutor(len(subjects)) as pool:
+def each(subjects: Sequence[Subject], action: Callable[[Subject], object], at_once: int | None = None) -> None:
+    """Runs the action for the subjects side by side. A failure becomes a fault of its subject."""
+    with ThreadPoolExecutor(at_once or len(subjects)) as pool:
         list(pool.map(lambda subject: subject.attempt(action), subjects))

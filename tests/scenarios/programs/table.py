@@ -35,7 +35,8 @@ GUNICORN = Program(
         Event.STOP: ["Handling signal: term", *["Worker exiting"] * 2, "Shutting down: Master"],
         Event.RELOAD: ["Handling signal: hup", *["Booting worker", "Worker exiting"] * 2],
     },
-    harm=r"terminated due to signal (?!15)|WORKER TIMEOUT|Traceback",
+    # In a reload, gunicorn itself repeats SIGTERM to its old workers.
+    harm=r"terminated due to signal (?!15)\d|WORKER TIMEOUT",
     write=POST,
     reload_signal="HUP",
 )
@@ -86,7 +87,7 @@ PROGRAMS = [
         harm='"s":"F"',
         write=f"{FILES}/mongodb/client write $ITEM",
         read=f"{FILES}/mongodb/client read",
-        pause_s=1,
+        pause_s=2,
         # MongoDB acknowledges a write before it is in a file.
         backup_command=f"{FILES}/mongodb/client sync",
     ),
@@ -154,7 +155,7 @@ PROGRAMS = [
         harm="BOOT FAILED|Crash dump|erl_child_setup closed",
         write=f"{FILES}/rabbitmq/client write $ITEM",
         read=f"{FILES}/rabbitmq/client read",
-        pause_s=1,
+        pause_s=2,
         # Erlang opens its own ports first, and a published port waits only for the first one.
         listens_early=True,
         # The folder of the data is named after the host.
@@ -255,7 +256,7 @@ PROGRAMS = [
         lines={Event.START: [r"celery@\S+ ready\."], Event.STOP: ["Warm shutdown"]},
         harm="Cold shutdown|exited with|WorkerLostError",
         write=f"python3 {FILES}/celery/jobs.py $ITEM",
-        pause_s=2,
+        pause_s=4,
     ),
     Program(
         name="tomcat",

@@ -133,7 +133,7 @@ mod full {
         }
     }
 
-    /// Sixteen programs stop at once, within the default grace period, so they need both processors.
+    /// The programs must stop within the default grace period, so they need both processors.
     mod exclusive {
         use super::*;
 
