@@ -65,6 +65,7 @@ pub enum Action {
     Signal {
         id: ContainerId,
         signal: StopSignal,
+        grace: model::Millis,
         /// The time for which the entrypoint may go on preparing, so that its commands get no signal.
         preparation: model::Millis,
     },
@@ -272,7 +273,7 @@ impl fmt::Display for Action {
                 address.map_or(Ok(()), |address| write!(f, " at {address}"))
             }
             Action::StartContainer { id, .. } => write!(f, "start {id}"),
-            Action::Signal { id, signal, preparation: _ } => write!(f, "signal {id} {signal}"),
+            Action::Signal { id, signal, .. } => write!(f, "signal {id} {signal}"),
             Action::RunHooks { id, kind, .. } => write!(f, "run {kind} of {id}"),
             Action::Kill { id } => write!(f, "kill {id}"),
             Action::Probe { id, kind, target, timeout } => {

@@ -1,6 +1,6 @@
 //! Starts and restarts of a replica's containers, and the consequences of their exits.
 
-use model::{Exit, ExitCause, Millis, Phase, Protocol, RestartWhen, Stop, Timestamp};
+use model::{Assignment, Exit, ExitCause, Millis, Mount, Phase, Protocol, RestartWhen, Stop, Timestamp};
 
 use crate::{
     action::{Action, ContainerExit, SIGTERM, StopSignal},
@@ -172,8 +172,10 @@ impl Replica {
             None => StopSignal::OfImage(spec.image.clone()),
         };
         let grace = self.stop_grace();
-        let preparation = self.preparation_left(index, now).min(grace);
-        out.actions.push(Action::Signal { id: self.container_id(index), signal, preparation });
+        // An earlier agent may have begun the stop.
+        let usual_end = self.record.ending_since.unwrap_or(now) + self.usual_stop_grace();
+        let preparation = self.preparation_left(index, now).min(usual_end.since(now));
+        out.actions.push(Action::Signal { id: self.container_id(index), signal, grace, preparation });
         self.live[index].ending = Some(Ending { preparation, ..Ending::new(now + grace, reason) });
     }
 
@@ -183,12 +185,14 @@ impl Replica {
         let ContainerStage::Running { since, .. } = self.record.containers[index].stage else {
             return Millis::ZERO;
         };
-        let assignment = &self.record.assignment;
-        let is_server =
-            self.is_server || assignment.template.ports.iter().any(|port| port.protocol == Protocol::Tcp);
-        let has_new_data = assignment.initializes && !assignment.volumes.is_empty();
-        let is_preparing =
-            (is_server || has_new_data) && !self.live[index].ports.is_any_open && !self.is_attempt();
+        let Assignment { template, initializes, volumes, .. } = &self.record.assignment;
+        let is_server = self.is_server || template.ports.iter().any(|port| port.protocol == Protocol::Tcp);
+        let has_new_data =
+            *initializes && (!volumes.is_empty() || template.mounts().any(Mount::keeps_writes));
+        // In a shared network, an open port may be that of another program.
+        let listens =
+            self.live[index].ports.is_any_open && template.sidecars.is_empty() && !template.host_network;
+        let is_preparing = (is_server || has_new_data) && !listens && !self.is_attempt();
         if is_preparing { (since + restart::STARTING).since(now) } else { Millis::ZERO }
     }
 
@@ -199,7 +203,7 @@ impl Replica {
         if effect == SignalEffect::Withheld {
             let preparation = std::mem::take(&mut ending.preparation);
             ending.kill_at = ending.kill_at + preparation;
-            self.added_grace = self.added_grace.max(preparation);
+            self.record.added_grace = self.record.added_grace.max(preparation);
         }
     }
 
@@ -237,7 +241,8 @@ impl Replica {
         if self.record.phase != Phase::Running || self.is_asleep() {
             let stage = std::mem::replace(&mut self.record.containers[index].stage, ContainerStage::Ended);
             if let (ContainerStage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
-                let (took, is_unattended) = (exit.at.since(since), self.is_asleep());
+                let signalled_at = if killed.is_some() { since + self.record.added_grace } else { since };
+                let (took, is_unattended) = (exit.at.since(signalled_at), self.is_asleep());
                 let stop = Stop {
                     took,
                     killed: killed.is_some(),

@@ -39,14 +39,18 @@ impl Replica {
     }
 
     pub(super) fn stop_grace(&self) -> Millis {
-        let template = &self.record.assignment.template;
         if self.is_being_killed() {
             Millis::ZERO
         } else if self.record.assignment.is_finishing {
-            template.time_to_finish()
+            self.record.assignment.template.time_to_finish()
         } else {
-            self.pending_instruction().and_then(|given| given.grace).unwrap_or(template.stop_grace)
+            self.usual_stop_grace()
         }
+    }
+
+    pub(super) fn usual_stop_grace(&self) -> Millis {
+        let given = self.pending_instruction().and_then(|given| given.grace);
+        given.unwrap_or(self.record.assignment.template.stop_grace)
     }
 
     pub(super) fn follow_instruction(&mut self, now: Timestamp, out: &mut Effects) {

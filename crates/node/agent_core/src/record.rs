@@ -27,6 +27,8 @@ pub struct Record {
     pub is_primary: bool,
     /// The time of the first stop signal. SIGKILL follows one grace period later, even if the agent restarts.
     pub ending_since: Option<Timestamp>,
+    /// The time by which that stop is longer than its grace period, because an entrypoint was preparing.
+    pub added_grace: Millis,
     /// The replica is no longer assigned. Its record is deleted after its removal.
     pub dropped: bool,
     /// The reason of the phase `Failed`, and of the stop of an attempt that had started.
@@ -96,6 +98,7 @@ impl Record {
             longest_ready: Some(Millis::ZERO),
             is_primary: false,
             ending_since: None,
+            added_grace: Millis::ZERO,
             dropped: false,
             failure: None,
             sleep: Sleep::Awake,

@@ -41,8 +41,6 @@ pub(super) struct Replica {
     pub(super) drain: Drain,
     /// Whether the proxy of this node has removed the replica, and still has requests to it.
     pub(super) has_proxy_requests: bool,
-    /// The time by which the present stop is longer than its grace period, because an entrypoint was preparing.
-    pub(super) added_grace: Millis,
     pub(super) cleaning: Attempts,
     /// Whether the last cleanup was ordered for a replica that was to start again.
     pub(super) cleaning_keeps_volumes: bool,
@@ -320,7 +318,6 @@ impl Replica {
             routed_host: None,
             drain: Drain::NotRequested,
             has_proxy_requests: false,
-            added_grace: Millis::ZERO,
             cleaning: Attempts::Idle,
             cleaning_keeps_volumes: false,
             freezing: Attempts::Idle,

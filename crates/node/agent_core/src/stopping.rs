@@ -166,10 +166,15 @@ impl Replica {
         };
         let Some(last) = (0..self.record.containers.len()).rev().find(is_left) else { return true };
         if self.record.ending_since.is_none() || self.is_being_killed() {
-            self.added_grace = Millis::ZERO;
+            self.record.added_grace = Millis::ZERO;
         }
         let since = *self.record.ending_since.get_or_insert(now);
-        let grace_ends = since + self.stop_grace() + self.added_grace;
+        // An earlier agent has withheld the signal, so the main program may get it only now.
+        let is_main = last + 1 == self.live.len();
+        if is_main && self.live[last].ending.is_none() && self.record.added_grace > Millis::ZERO {
+            self.record.added_grace = self.record.added_grace.max(now.since(since));
+        }
+        let grace_ends = since + self.stop_grace() + self.record.added_grace;
         let deadline = self.permission.kill_at().map_or(grace_ends, |at| at.min(grace_ends));
         let runs =
             |index: usize| matches!(self.record.containers[index].stage, ContainerStage::Running { .. });

@@ -13,9 +13,9 @@ use std::{
 
 use consensus::Index;
 use model::{
-    Assignment, CheckTimings, ContainerFiles, Desired, Dispatch, Instruction, MemberStart, NodeId, Replica,
-    ReplicaId, RestartWhen, Restriction, RevisionStatus, RolloutPhase, Service, Timestamp, UpdateOrder,
-    VolumeUse,
+    Assignment, CheckTimings, ContainerFiles, Desired, Dispatch, Instruction, MemberStart, Mount, NodeId,
+    Replica, ReplicaId, RestartWhen, Restriction, RevisionStatus, RolloutPhase, Service, Timestamp,
+    UpdateOrder, VolumeUse,
 };
 use store::State;
 
@@ -171,11 +171,9 @@ fn assignment(
         membership.set_variables(Arc::make_mut(&mut template));
     }
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
-    let data_age = if check_timing(state, replica).is_some() || !replica.volumes.is_empty() {
-        data_age(state, replica)
-    } else {
-        None
-    };
+    let has_data = !replica.volumes.is_empty() || template.mounts().any(Mount::keeps_writes);
+    let data_age =
+        if has_data || check_timing(state, replica).is_some() { data_age(state, replica) } else { None };
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),
         check_timing: check_timing(state, replica).cloned().unwrap_or_default(),

@@ -197,8 +197,8 @@ impl WorkerContext {
                 }
             }
             Action::Restrict { replica, restriction } => self.restrict(replica, restriction).await,
-            Action::Signal { id, signal, preparation } => {
-                stop::request(&self.host, id, signal, preparation, &self.events).await
+            Action::Signal { id, signal, grace, preparation } => {
+                stop::request(&self.host, id, signal, grace, preparation, &self.events).await
             }
             Action::Await { id, condition } => {
                 drop(tokio::spawn(ports::wait(self.host.clone(), id, condition, self.events.clone())))

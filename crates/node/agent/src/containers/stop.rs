@@ -25,12 +25,14 @@ pub(crate) async fn request(
     host: &Host,
     id: ContainerId,
     signal: StopSignal,
+    grace: Millis,
     preparation: Millis,
     events: &EventSender,
 ) {
     let (at, target) = (host.clone(), id.clone());
     let result = blocking(move || {
-        let stop = at.stop(&target, &signal, Duration::from_millis(preparation.0))?;
+        let stop =
+            at.stop(&target, &signal, Duration::from_millis(grace.0), Duration::from_millis(preparation.0))?;
         Ok::<_, BoxError>(check(stop)?)
     });
     match result.await.map_err(Into::into).flatten() {

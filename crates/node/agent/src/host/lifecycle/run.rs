@@ -183,20 +183,14 @@ impl Host {
         &self,
         id: &ContainerId,
         signal: &StopSignal,
+        grace: Duration,
         preparation: Duration,
     ) -> Result<runtime::Stop, BoxError> {
         let number = match signal {
             StopSignal::Number(number) => *number,
             StopSignal::OfImage(_) => self.image_signal(id),
         };
-        // The default of manifests, for a replica of an earlier agent that could not be loaded.
-        let grace_ms = self.sandbox(id.replica).map_or(10_000, |sandbox| sandbox.template.stop_grace.0);
-        Ok(self.runtime.stop(
-            &runtime_id(id)?,
-            i32::from(number),
-            Duration::from_millis(grace_ms),
-            preparation,
-        )?)
+        Ok(self.runtime.stop(&runtime_id(id)?, i32::from(number), grace, preparation)?)
     }
 
     fn image_signal(&self, id: &ContainerId) -> u8 {

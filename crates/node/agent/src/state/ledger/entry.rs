@@ -62,6 +62,8 @@ struct Entry {
     sleep: i32,
     #[prost(bool, tag = "16")]
     is_gated: bool,
+    #[prost(uint64, tag = "17")]
+    added_grace_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -130,6 +132,7 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
         is_primary: record.is_primary,
         sleep: v1::Sleep::from(record.sleep).into(),
         is_gated: record.is_gated,
+        added_grace_ms: record.added_grace.0,
         failure: record.failure.clone(),
         carried_out: Some(&record.carried_out).filter(|done| done.number > 0).map(Into::into),
         containers: record.containers.iter().map(Into::into).collect(),
@@ -165,6 +168,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
         is_primary: entry.is_primary,
         sleep: proto::field::value::<v1::Sleep, _>(entry.sleep, "sleep")?,
         is_gated: entry.is_gated,
+        added_grace: Millis(entry.added_grace_ms),
         failure: entry.failure,
         carried_out: proto::field::optional(entry.carried_out, "carried_out")?.unwrap_or_default(),
         containers,
@@ -257,7 +261,7 @@ pub(super) mod tests {
         record.phase = Phase::Running;
         record.address = Some([10, 0, 0, 7].into());
         record.ready_since = Some(Timestamp(9));
-        record.ending_since = Some(Timestamp(10));
+        (record.ending_since, record.added_grace) = (Some(Timestamp(10)), Millis(7));
         record.dropped = true;
         record.failure = Some("no luck".into());
         let cause = ExitCause::OutOfMemory { limit: Bytes(1), peak: Bytes(2) };
