@@ -87,16 +87,24 @@ pub enum Exemption {
     SecretOfEarlierUndo,
     /// A secret was set between the request for an undo and its answer.
     SecretSetBesideUndo,
+    /// The only replica of a service with `order: auto` stops before its successor starts, because it does not listen.
+    WorkerStopsFirst,
+    /// The way back of a release keeps a newer secret, and needs no migration for that.
+    MigratedWithOtherSecret,
+    /// An idle worker stays awake, because no site sleeps beside it.
+    WorkerWithoutSite,
 }
 
 impl Exemption {
     /// Returns the most runs in a thousand that may need it. A change that makes an exemption common hides faults.
     pub fn ceiling(self) -> u64 {
         match self {
+            Exemption::WorkerStopsFirst => 400,
             Exemption::PausedRollout => 240,
             Exemption::FailingProgram => 125,
             Exemption::EndlessRollout => 70,
             Exemption::StopForData => 50,
+            Exemption::MigratedWithOtherSecret | Exemption::WorkerWithoutSite => 30,
             Exemption::HaltedService => 22,
             Exemption::ReplicaUnknownAfterRestore => 15,
             Exemption::WaitingRun

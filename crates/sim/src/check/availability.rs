@@ -98,8 +98,8 @@ impl World {
             .count();
         // The simulated programs open no sockets.
         let stops_first = service.spec.update.runs_alone && service.spec.replicas == 1;
-        let must = slots.len().saturating_sub(limits.max_unavailable.max(stops_first.into()) as usize);
-        if !lost.is_empty() && left < must {
+        let must = slots.len().saturating_sub(limits.max_unavailable as usize);
+        if !lost.is_empty() && left < must && !self.cx.exempts(Exemption::WorkerStopsFirst, stops_first) {
             let detail = format!("{key}: stops the serving {lost:?}, {left} remain, but {must} are required");
             self.cx.violate("rollouts respect maxUnavailable", detail);
         }

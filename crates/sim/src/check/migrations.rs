@@ -7,7 +7,7 @@ use agent_core::ContainerId;
 use model::{Assignment, EnvValue, ReplicaTemplate, RunCause};
 
 use super::runs::{KnownAttempt, Progress};
-use crate::{plan::team, world::World};
+use crate::{Exemption, plan::team, world::World};
 
 /// The variable with the number of commands that create the schema, followed by a unique word.
 pub(crate) const SCHEMA: &str = "SCHEMA";
@@ -18,12 +18,18 @@ impl World {
         let template = &assignment.template;
         let Some(EnvValue::Text(schema)) = template.main.env.get(SCHEMA) else { return };
         let commands = schema.split(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-        let has_done = |attempt: &KnownAttempt, command: u32| {
+        let has_done = |attempt: &KnownAttempt, command: u32, except: Option<&str>| {
             attempt.slot.get() == command
                 && attempt.is(&Progress::Succeeded)
-                && attempt.execution.as_ref().is_some_and(|one| has_same_settings(&one.template, template))
+                && attempt
+                    .execution
+                    .as_ref()
+                    .is_some_and(|one| has_same_settings(&one.template, template, except))
         };
-        let is_done = |command: &u32| self.attempts.known.values().any(|attempt| has_done(attempt, *command));
+        let is_done = |command: &u32| {
+            let has_run = |except| self.attempts.known.values().any(|it| has_done(it, *command, except));
+            has_run(None) || self.cx.exempts(Exemption::MigratedWithOtherSecret, has_run(Some(team::KEY)))
+        };
         if let Some(command) = (1..=commands).find(|command| !is_done(command)) {
             let detail = format!("{id} of {} starts before command {command}", assignment.service);
             self.cx.violate("no replica starts before its migration has succeeded", detail);
@@ -44,10 +50,9 @@ impl World {
     }
 }
 
-/// Whether a command ran with the image and the variables of a replica, including the values of its configs. The
-/// way back of a release keeps a newer secret, and needs no migration for that.
-fn has_same_settings(command: &ReplicaTemplate, replica: &ReplicaTemplate) -> bool {
+/// Whether a command ran with the image and the variables of a replica, including the values of its configs.
+fn has_same_settings(command: &ReplicaTemplate, replica: &ReplicaTemplate, except: Option<&str>) -> bool {
     let (command, replica) = (&command.main, &replica.main);
-    let mut settings = replica.env.iter().filter(|(name, _)| *name != team::KEY);
+    let mut settings = replica.env.iter().filter(|(name, _)| Some(name.as_str()) != except);
     command.image == replica.image && settings.all(|(name, value)| command.env.get(name) == Some(value))
 }

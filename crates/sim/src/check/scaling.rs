@@ -218,8 +218,7 @@ impl World {
         }
     }
 
-    /// At the end, a service in a rush has the replicas that it needs, and an idle one sleeps. One with `measure`
-    /// is a worker, which stays awake because no site sleeps beside it.
+    /// At the end, a service in a rush has the replicas that it needs, and an idle one sleeps.
     pub(super) fn unfollowed_load(&self, view: &View) -> Option<String> {
         let service = view.state.service(&key(ELASTIC))?;
         let mut replicas = view.state.replicas_of(&service.key).filter(|it| it.desired == Desired::Running);
@@ -233,12 +232,9 @@ impl World {
                 .then(|| format!("it has {} of {} replicas", service.replicas(), self.need()))
         } else {
             let is_awake = |id| view.observed.replica(id).is_some_and(|seen| seen.sleep != Sleep::Asleep);
-            service
-                .spec
-                .sleep_after
-                .filter(|_| !service.spec.measures())
-                .and(replicas.find(|it| is_awake(it.id)))
-                .map(|it| format!("{} is awake", it.id))
+            let awake = service.spec.sleep_after.and(replicas.find(|it| is_awake(it.id)))?;
+            let is_exempt = self.cx.exempts(Exemption::WorkerWithoutSite, service.spec.measures());
+            (!is_exempt).then(|| format!("{} is awake", awake.id))
         }
     }
 }
