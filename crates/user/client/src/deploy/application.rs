@@ -16,7 +16,10 @@ use std::{
     hash::{BuildHasher as _, RandomState},
 };
 
-use model::{Declaration, Name, ObjectKey, ServiceKey, Trigger, ValueSetKind, Volume};
+use model::{
+    Declaration, Name, ObjectKey, Route, Service, ServiceDeclaration, ServiceKey, Trigger, ValueSetKind,
+    Volume,
+};
 
 use super::inventory::Inventory;
 use crate::{
@@ -24,7 +27,7 @@ use crate::{
     text::{lines, one_line},
 };
 
-pub const ANNOTATION: &str = model::Service::APPLICATION;
+pub const ANNOTATION: &str = Service::APPLICATION;
 /// The start of names that no user has chosen. The rest is random.
 const GENERATED: &str = "auto-";
 
@@ -101,6 +104,27 @@ impl Application {
         let without_values = declared.iter().filter(|one| lacks_values(one)).map(Declaration::key);
         let leaving = without_values.filter(|key| known.owner(key).is_some()).collect();
         Ok(Application { name, is_new, former, inactive: options.inactive.clone(), joining, leaving })
+    }
+
+    /// Returns the way to rename a service if a declared one has its route, and all declared services are new. Their
+    /// application is new too, so `--prune` alone keeps the earlier service. A route proves no rename: it may be a mistake
+    /// in another application.
+    pub fn rename_advice(declared: &[Declaration], known: &Inventory) -> Option<String> {
+        let has_route_of = |new: &ServiceDeclaration, old: &Service| {
+            let is_taken = |route: Route| {
+                old.spec.all_routes().any(|its| its.host == route.host && its.selector() == route.selector())
+            };
+            new.key.namespace == old.key.namespace && new.spec.all_routes().any(is_taken)
+        };
+        let new = || declared.iter().filter_map(Declaration::as_service);
+        let mut others = known.services.values().filter(|old| new().all(|new| new.key != old.key));
+        let old = others.find(|old| new().any(|new| has_route_of(new, old)))?;
+        Some(format!(
+            "no service of these manifests exists yet, so to rename {}, name its application once: `--prune \
+             --application {}`. `wharf diff` with these options shows what that deletes",
+            old.key,
+            one_line(old.annotations.get(ANNOTATION)?)
+        ))
     }
 
     /// Whether no other application can have this name, in any namespace.

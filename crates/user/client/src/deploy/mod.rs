@@ -81,8 +81,15 @@ impl Deployment {
         }
         keep_owners(&mut declared, &known);
         pruning.iter().for_each(|pruning| pruning.name_predecessors(&mut declared));
-        let plan = dry_run::plan(client, declared, &mut expected, unbuilt).await;
-        let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
+        let plan = match dry_run::plan(client, declared.clone(), &mut expected, unbuilt).await {
+            Ok(plan) => plan,
+            Err(failure) if application.is_new && failure.reason == Some(v1::Reason::Conflict) => {
+                let neighbours = Inventory::of_neighbours(client, &declared).await?;
+                let help = Application::rename_advice(&declared, &neighbours).or(failure.help);
+                return Err(Error { help, ..failure });
+            }
+            Err(failure) => return Err(pruning.iter().fold(failure, |failure, it| it.explain(failure))),
+        };
         let (mut origins, changed) = (options.origins.clone(), plan.changed_services());
         origins.retain(|key, _| options.takes_over || changed.contains(key));
         Ok(Deployment {

@@ -189,3 +189,16 @@ fn keeps_secrets_of_which_the_cluster_may_have_the_only_copy() {
     check(&["web secret:s", "web empty:s", "--prune web"], "");
     check(&["@a web secret:s", "@b web empty:s", "--prune web"], "");
 }
+
+#[test]
+fn a_new_service_with_the_route_of_another_gets_the_options_that_rename_it() {
+    let (mut known, mut first) = (Inventory::default(), manifests("routed:web"));
+    let application = Application::of(&first, &known, &Ownership::default()).expect("an application");
+    application.record(&mut first);
+    first.into_iter().for_each(|declaration| store(&mut known, declaration));
+    let advice = |words| Application::rename_advice(&manifests(words), &known);
+    let options = format!("`--prune --application {}`", application.name);
+    assert!(advice("routed:site").is_some_and(|advice| advice.contains(&options)));
+    assert_eq!(["site", "routed:prod/site", "routed:web"].map(advice), [None, None, None]);
+    check(&["@a routed:web", "--prune @a routed:site"], "web");
+}
