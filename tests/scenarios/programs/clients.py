@@ -14,8 +14,8 @@ from scenarios.programs.program import Program
 
 BROKER_ADDRESS = "10.77.0.1"
 BROKER = f"redis://{BROKER_ADDRESS}"
-# Longer than a route holds a request.
-TIMEOUT_S = 90
+# Longer than a client waits for a wake.
+TIMEOUT_S = 130
 
 
 class Workstation:

@@ -123,9 +123,12 @@ def return_to_backup(subject: Subject) -> None:
         expect(not kept, f"the restore has kept {sorted(kept)}, which are newer than the backup")
 
 
-def sleep_and_wake(subject: Subject) -> None:
-    """Leaves the program asleep. The next write of its client wakes it."""
+def sleep_and_wake(subjects: Sequence[Subject]) -> None:
+    each(subjects, fall_asleep)
+    in_turns(lambda subject: subject.client.resume())(subjects)
 
+
+def fall_asleep(subject: Subject) -> None:
     def expect_asleep() -> None:
         table = subject.project.wharf("get", "replicas")
         expect("asleep" in table, table)
@@ -170,7 +173,7 @@ def steps_under_wharf(cluster: Cluster) -> list[Step]:
         Step("move", partial(move, cluster), RESTART, Gap.PLANNED),
         Step("backup and restore", partial(back_up_and_restore, cluster), RESTORE, Gap.PLANNED, Program.has_volume),
         # A worker sleeps only with a site.
-        Step("sleep and wake", for_each(sleep_and_wake), RESTART, Gap.WAKE, lambda program: program.entrance is not Entrance.QUEUE),
+        Step("sleep and wake", sleep_and_wake, RESTART, Gap.WAKE, lambda program: program.entrance is not Entrance.QUEUE),
         Step("deploy of a check", in_turns(add_check), RESTART, Gap.PLANNED),
         Step("checks that time out", for_each(time_out_checks), [], Gap.NONE),
     ]
