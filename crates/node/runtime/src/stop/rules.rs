@@ -40,7 +40,7 @@ pub(super) enum First {
     Main,
 }
 
-/// What a stop has done so far. It is stored in the run directory, so that another agent can continue.
+/// The progress of a stop. It is stored in the run directory, so that another agent can continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) signal: i32,
@@ -54,7 +54,7 @@ pub(super) struct Progress {
     seen: Seen,
 }
 
-/// What earlier looks have shown, by pid.
+/// The observations of earlier looks, by pid.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Seen {
     traps: BTreeMap<i32, Trap>,
