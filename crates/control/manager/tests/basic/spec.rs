@@ -69,6 +69,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             let seconds = value.strip_suffix('s')?.parse().ok()?;
             declaration.spec.update.min_ready = Millis::from_secs(seconds);
         }
+        "watch" => declaration.spec.update.watch = Millis::parse(value)?,
         "canary" => {
             let step = model::CanaryStep { traffic: value.parse().ok()?, pause: None };
             declaration.spec.update.strategy = model::Strategy::Canary(vec![step]);

@@ -368,6 +368,7 @@ impl<C: Codec> Manager<C> {
         // Programs connect back to their callers, so the address must lead to the calling replica, also an unready one.
         let is_single = service.spec.mode == Mode::Replicated && service.spec.replicas <= 1;
         let sleep_after = self.state.sleep_after(service);
+        let abandoned = self.abandoned_revisions(service);
         ListedService {
             signal: service.spec.signal().filter(|_| service.should_serve()).cloned(),
             sleep_after,
@@ -385,7 +386,7 @@ impl<C: Codec> Manager<C> {
             serve_unready,
             fail_open: service.spec.fail_open,
             is_restricted: self.state.first_revision_of_ci(&service.key).is_some(),
-            routes: routes::listed(&self.state, service, &self.abandoned_revisions(service)),
+            routes: routes::listed(&self.state, service, &abandoned),
             maintenance: service.maintenance.clone(),
             revision: match service.rollout.phase {
                 RolloutPhase::Paused { .. } => Default::default(),
@@ -395,7 +396,7 @@ impl<C: Codec> Manager<C> {
                 | RolloutPhase::RolledBack { .. } => service.revision,
             },
             split: service.split().or_else(|| self.withdrawal(service)),
-            withheld: self.is_withheld(service).then_some(service.revision),
+            withheld: self.is_withheld(service, &abandoned).then_some(service.revision),
             aliases: service.spec.aliases.clone(),
             networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
@@ -416,7 +417,8 @@ impl<C: Codec> Manager<C> {
                 .filter(|part| part.is_changed() && is_last)
                 .map(|part| part.revision)
         })?;
-        let suffices = self.can_serve_visitors(service, |revision| revision == service.revision);
+        let suffices =
+            self.can_serve_visitors(service, service.replicas(), |revision| revision == service.revision);
         (suffices && failed != service.revision).then_some(Split {
             new: service.revision,
             old: failed,
@@ -424,10 +426,15 @@ impl<C: Codec> Manager<C> {
         })
     }
 
-    fn is_withheld(&self, service: &Service) -> bool {
+    fn is_withheld(&self, service: &Service, abandoned: &BTreeSet<RevisionNumber>) -> bool {
+        // The old replicas had all visitors before the release or a user has raised their number.
+        let record = service.last_release.as_ref().filter(|_| service.spec.scale.is_none());
+        let before = record.and_then(|it| it.replaced.as_ref().map(|old| old.spec.replicas).or(it.replicas));
+        let needed = before.unwrap_or(u32::MAX).min(service.replicas());
+        let is_old = |revision| revision != service.revision && !abandoned.contains(&revision);
         orchestrator::holder(&self.state, service).is_some()
             && service.split().is_none()
-            && self.can_serve_visitors(service, |revision| revision != service.revision)
+            && self.can_serve_visitors(service, needed, is_old)
     }
 
     /// Returns the revisions whose rollouts were replaced or undone before they had taken over a slot.
@@ -447,11 +454,17 @@ impl<C: Codec> Manager<C> {
         &revisions(spare) - &revisions(needed)
     }
 
-    /// Whether a service has routes, and a third of its replicas are ready with such revisions. Fewer might collapse.
-    fn can_serve_visitors(&self, service: &Service, counts: impl Fn(RevisionNumber) -> bool) -> bool {
+    /// Whether a service has routes, and a third of the `needed` replicas are ready with such revisions. Fewer might
+    /// collapse.
+    fn can_serve_visitors(
+        &self,
+        service: &Service,
+        needed: u32,
+        counts: impl Fn(RevisionNumber) -> bool,
+    ) -> bool {
         let replicas = self.state.replicas_of(&service.key);
         let ready = replicas.filter(|it| counts(it.revision) && self.is_ready_endpoint(it));
-        !service.spec.routes.is_empty() && 3 * ready.count() as u32 >= service.replicas().max(1)
+        !service.spec.routes.is_empty() && 3 * ready.count() as u32 >= needed.max(1)
     }
 
     fn is_ready_endpoint(&self, replica: &Replica) -> bool {

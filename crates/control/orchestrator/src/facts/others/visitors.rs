@@ -74,7 +74,9 @@ fn release_with_visitors<'a>(state: &'a State, service: &Service) -> Option<&'a 
         && service.revision == service.rollout.to
         && matches!(service.rollout.phase, RolloutPhase::Progressing | RolloutPhase::Paused { .. });
     let release = may_be_held.then(|| state.release_of(&service.key)).flatten()?;
+    // An undo can lead to the revision of a release that has succeeded long ago.
     let applies = release.options.atomic.is_some()
+        && release.state != ReleaseState::Succeeded
         && is_rolled_out(state, release, service)
         && RolloutLimits::of(state, service).order == UpdateOrder::StartFirst;
     applies.then_some(release)
