@@ -131,7 +131,7 @@ fn an_update_fails_if_it_crashes_after_seconds_or_answers_only_with_errors() {
         "environment: [DB]
   worker: {<<: *idle, command: [sh, -c, 'sleep ${RUN:-9999}; exit 1']}",
     );
-    shop.says("RUN=4 wharf up -d", 3, &["exited 1 twice without staying ready for 10s", "was taken back"]);
+    shop.says("RUN=4 wharf up -d", 3, &["without staying ready for 10s", "was taken back"]);
     shop.says("wharf rollout status worker", 3, &["was taken back"]);
     shop.ok("sed -i 's|port: 8000|&, path: /cgi-bin/page|' compose.yaml; wharf up -d");
     let reason = "GET shop.test/cgi-bin/page gets status 500 from revision 2, but got 200 from revision 1";

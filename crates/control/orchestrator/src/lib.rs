@@ -43,7 +43,7 @@ use crate::{
         revisions::ends_group,
         trial,
     },
-    judge::{error_rates, watch},
+    judge::watch,
     steps::{
         Draft, enforce,
         eviction::{self, clearing, moves},
@@ -139,7 +139,7 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
     shared_volumes::stop_conflicting(draft);
     rollout::replace(draft, ids);
     rollout::finish(draft);
-    let doubt = error_rates::doubt(draft).map(|doubt| Outlook {
+    let doubt = judge::doubt(draft).map(|doubt| Outlook {
         waiting_on: vec![WaitingOn::Stage { state: doubt.reason }],
         wake_at: Some(doubt.until),
     });

@@ -41,13 +41,19 @@ pub(crate) fn is_first_deploy(facts: &Facts<'_>) -> bool {
     !revisions.any(|revision| revision.status == RevisionStatus::Stable)
 }
 
-/// Whether a revision has never been stable, and is more than a restart of the old one.
+/// Whether a revision has never been stable or was taken back since, and is more than a restart of the old one.
 pub(crate) fn is_unproven(facts: &Facts<'_>, new: RevisionNumber, old: RevisionNumber) -> bool {
+    let was_taken_back = facts.state.revision(&facts.service.key, new).is_some_and(|it| it.is_taken_back);
+    (!facts.is_stable(new) || was_taken_back) && !is_restart(facts, new, old)
+}
+
+/// Whether two revisions differ at most by a restart.
+pub(crate) fn is_restart(facts: &Facts<'_>, new: RevisionNumber, old: RevisionNumber) -> bool {
     let template = |number| {
         let revision = facts.state.revision(&facts.service.key, number)?;
         Some(ReplicaTemplate { restart_nonce: 0, ..(*revision.template).clone() })
     };
-    !facts.is_stable(new) && template(new) != template(old)
+    template(new) == template(old)
 }
 
 /// Whether a revision is from before the members, so that its return ends their group.

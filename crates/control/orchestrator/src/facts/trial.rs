@@ -144,7 +144,7 @@ fn has_lasted(facts: &Facts<'_>, old: Asked, new: Asked) -> bool {
     // Only the old revision can show that a database which restarts is not the cause.
     let is_compared = new.last_at.since(old.last_at) <= LOST_AFTER;
     new.last_at.since(new.since) >= patience(facts.service, new)
-        && (is_compared || !neighbours::are_starting(facts, |_| true))
+        && (is_compared || !neighbours::outages(facts, |_| true).any(|outage| outage.ends_after(facts.now)))
 }
 
 /// Returns the request to a replica of a revision that listens, if there is one.

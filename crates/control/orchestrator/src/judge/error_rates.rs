@@ -4,28 +4,23 @@
 //! Only the leader's memory holds the counts. At a share of 100%, a new leader therefore has no rate of the old
 //! revision. It fails the new one if most responses are errors, and waits for a promotion if at least 5% are.
 
-use std::sync::Arc;
-
-use model::{Desired, Millis, Replica, Service, Timestamp};
+use model::Millis;
 use store::{Comparison, Finding};
 
-use crate::facts::{
-    Facts,
-    traffic::{FIRST_RESPONSE, has_visitors, is_on_trial, proxy_sessions, rival},
-    trial,
+use crate::{
+    facts::{
+        Facts,
+        others::neighbours::{self, Outage},
+        traffic::{FIRST_RESPONSE, has_visitors, is_on_trial, proxy_sessions, rival},
+        trial,
+    },
+    judge::Doubt,
 };
 
 const REASON: &str = "too many 5xx responses";
 
 /// The same while requests wait for it. Most clients leave before, which counts as an error.
 const HANGING: Millis = Millis::from_secs(60);
-
-/// A reason not to complete a rollout yet.
-pub(crate) struct Doubt {
-    pub(crate) reason: String,
-    /// The time at which it ends unless there are further responses.
-    pub(crate) until: Timestamp,
-}
 
 /// Returns the reason if the target has clearly more errors than the previous revision, or has been suspect for as long
 /// as the progress deadline allows.
@@ -56,21 +51,11 @@ fn failed_visits(facts: &Facts<'_>) -> Option<String> {
         .then(|| format!("{REASON}: {} requests to revision {}{before}", new.in_words(), facts.target))
 }
 
-/// Whether the errors may come from another service of the same apply, such as a database that restarts. Old replicas
-/// would show that by their own errors.
+/// Whether the errors may come from a neighbour that is not ready, such as a database that restarts. Old replicas would
+/// show that by their own errors.
 fn awaits_neighbour(facts: &Facts<'_>) -> bool {
-    let is_ready = |replica: &Arc<Replica>| {
-        facts.observations.replica(replica.id).is_some_and(|it| it.ready_since.is_some())
-    };
-    let is_out = |other: &Arc<Service>| {
-        other.rollout.started_at == facts.rollout.started_at
-            && !other.rollout.phase.is_over()
-            && other.key != facts.service.key
-            && facts.state.replicas_of(&other.key).any(|it| it.fills_slot() && it.desired == Desired::Running)
-            && !facts.state.replicas_of(&other.key).any(is_ready)
-    };
     !facts.replicas().any(|it| it.revision != facts.target && it.is_ready())
-        && facts.state.services().any(is_out)
+        && neighbours::outages(facts, |_| true).any(|outage| outage == Outage::Lasts)
 }
 
 /// Returns the doubt about a target that has many errors, or whose trial has not ended. Old replicas stay meanwhile.

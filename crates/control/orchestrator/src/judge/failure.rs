@@ -5,11 +5,9 @@ use model::{ContainerObserved, ContainerState, ExitCause, Millis, Observed, OnFa
 use crate::{
     facts::{
         Facts, SlotReplica,
-        others::neighbours,
-        replica::{can_never_start, ended_twice, ends, healthy_due},
-        revisions::is_first_deploy,
+        replica::{ended_twice, ends, healthy_due},
     },
-    judge::watch,
+    judge::{crashes, watch},
 };
 
 /// Returns the reason why a replica counts as failed, with its name; `None` if it has not failed.
@@ -18,8 +16,9 @@ pub(crate) fn cause(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     let min_ready = facts.service.spec.update.min_ready;
     let was_available = seen.was_ever_ready_for(min_ready, facts.now);
     if was_available && replica.closed_port.is_none() && !replica.ended_early {
-        let in_watch = || crashed_in_watch(facts, seen).or_else(|| unready_in_watch(facts, replica));
-        let words = watch::covers(facts, replica).then(in_watch)??;
+        let is_judged = watch::covers(facts, replica) || crashes::are_counted(facts, replica);
+        let words =
+            is_judged.then(|| crashed(facts, seen).or_else(|| unready_in_watch(facts, replica)))??;
         return Some(format!("{} {words}", label(facts, replica)));
     }
     let early = || {
@@ -61,9 +60,9 @@ fn has_ended_badly(container: &ContainerObserved) -> bool {
     is_over && container.last_exit.as_ref().is_some_and(|exit| !exit.cause.is_success())
 }
 
-fn crashed_in_watch(facts: &Facts<'_>, seen: &Observed) -> Option<String> {
+fn crashed(facts: &Facts<'_>, seen: &Observed) -> Option<String> {
     ended_for_good(seen).or_else(|| {
-        ended_twice(seen).filter(|container| watch::has_crashed(facts, container))?;
+        ended_twice(seen).filter(|container| crashes::is_recent(facts, container))?;
         ended_too_often(facts, seen, facts.service.spec.update.watch)
     })
 }
@@ -76,12 +75,13 @@ fn unready_in_watch(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<Stri
 
 /// `awaited` is the time for which the replica had to stay ready.
 fn ended_too_often(facts: &Facts<'_>, seen: &Observed, awaited: Millis) -> Option<String> {
-    let container = ended_twice(seen).filter(|found| !may_wait_for_others(facts, found))?;
+    let container = ended_twice(seen).filter(|found| !crashes::is_excused(facts, found))?;
     let times = match ends(container) {
         2 => "twice".to_owned(),
         n => format!("repeatedly ({n} times)"),
     };
     let missed = match seen.timeline.ready {
+        Some(_) if seen.was_ever_ready_for(awaited, facts.now) => "during its deploy".to_owned(),
         Some(_) => format!("without staying ready for {awaited}"),
         None => "without becoming ready".to_owned(),
     };
@@ -125,21 +125,6 @@ fn exit_words(container: &ContainerObserved) -> String {
     match container.name.as_str() {
         "main" => how,
         sidecar => format!("(container {sidecar}) {how}"),
-    }
-}
-
-/// Whether the repeated exits of a new replica may be caused by another service that is still starting.
-fn may_wait_for_others(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
-    if can_never_start(container) {
-        return false;
-    }
-    let spec = &facts.service.spec;
-    match is_first_deploy(facts) {
-        true if spec.update.fail_fast => {
-            neighbours::are_starting(facts, |name| spec.depends_on_start.contains(name))
-        }
-        true => true,
-        false => neighbours::are_starting(facts, |_| true),
     }
 }
 

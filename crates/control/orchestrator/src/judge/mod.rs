@@ -4,9 +4,8 @@
 //! ready for `minReady` without interruption. One exit followed by a restart is tolerated, because programs often exit
 //! while the services that they need are starting. Repeated exits are tolerated only in the cases of `facts::others`.
 //!
-//! The whole rollout fails if no replica becomes available within the progress deadline. A replica that crashes after
-//! it was available and has passed the `watch` is restarted by its node. That can delay a rollout, which then fails only
-//! at the progress deadline.
+//! The same holds for a replica that was available, while its `crashes` count. The whole rollout fails if no replica
+//! becomes available within the progress deadline.
 //!
 //! With `awaitUpgrades`, nothing is rolled back while a new replica may be upgrading its data. A rollback would interrupt
 //! it, and start the older release on half-upgraded data. The rollout stays in progress, so that it and its dependents
@@ -15,16 +14,17 @@
 //! A check that cannot run fails the rollout before its deadline. No failure is rolled back if the new image may have
 //! changed the data ([`ReportedCopies::newer_data`]).
 //!
-//! Start at [`judge`]. `failure` judges one replica, `watch` fails revisions that crash soon after they have become
-//! available, and `error_rates` those that answer with errors. `pause` decides when a stage has proven itself.
+//! Start at [`judge`]. `failure` judges one replica, `crashes` its exits, and `error_rates` its answers. `watch` and
+//! `pause` decide when a revision or a stage has proven itself.
 
+pub(crate) mod crashes;
 pub(crate) mod failure;
 pub(crate) mod watch;
 
 pub(crate) mod error_rates;
 pub(crate) mod pause;
 
-use model::{Observed, OnFailure, PauseCause, RevisionNumber, RolloutPhase, ServiceKey};
+use model::{Observed, OnFailure, PauseCause, RevisionNumber, RolloutPhase, ServiceKey, Timestamp};
 use store::ReportedCopies;
 
 use crate::facts::{
@@ -38,6 +38,23 @@ pub(crate) enum Verdict {
     Continue,
     RollBack { back_to: RevisionNumber, reason: String },
     Pause { reason: String, cause: PauseCause },
+}
+
+/// A reason not to complete a rollout yet.
+pub(crate) struct Doubt {
+    pub(crate) reason: String,
+    /// The time at which it ends unless more happens.
+    pub(crate) until: Timestamp,
+}
+
+/// Returns the doubt during which no old replica stops.
+pub(crate) fn suspicion(facts: &Facts<'_>) -> Option<Doubt> {
+    error_rates::suspicion(facts).or_else(|| crashes::doubt(facts))
+}
+
+/// Returns the doubt during which the rollout does not complete.
+pub(crate) fn doubt(facts: &Facts<'_>) -> Option<Doubt> {
+    error_rates::doubt(facts).or_else(|| crashes::doubt(facts).filter(|_| facts.available_at_target() > 0))
 }
 
 pub(crate) fn judge(facts: &Facts<'_>) -> Verdict {

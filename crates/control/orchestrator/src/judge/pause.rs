@@ -9,7 +9,7 @@ use store::Finding;
 
 use crate::{
     facts::{Facts, traffic::proxy_sessions},
-    judge::error_rates,
+    judge,
 };
 
 /// The longest time by which lost counts prolong a pause.
@@ -28,7 +28,7 @@ pub(crate) fn end(facts: &Facts<'_>, stage: Stage, since: Timestamp) -> Option<T
         return None;
     }
     let watched = watched_since(facts).map(|from| from + pause.min(WATCH_AGAIN_FOR));
-    let suspected = error_rates::suspicion(facts).map(|doubt| doubt.until);
+    let suspected = judge::suspicion(facts).map(|doubt| doubt.until);
     Some(since + pause).max(watched).max(suspected).max(untested_until(facts, stage, since))
 }
 

@@ -1,13 +1,10 @@
-//! The watch: a rollout completes only when its replicas have stayed ready for `watch`, and their crashes fail it until
-//! then.
+//! The watch: a rollout completes only when its replicas have stayed ready for `watch`.
 //!
 //! Nothing else waits for it. Old replicas stop and dependent services start once the new replicas are available, so the
 //! services of one apply are watched at the same time. A dependent completes after its direct dependencies, so that it can
 //! still be rolled back with them.
 
-use model::{
-    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, RolloutPhase, Timestamp, WaitingOn,
-};
+use model::{ContainerObserved, ContainerState, Observed, OnFailure, RolloutPhase, Timestamp, WaitingOn};
 
 use crate::facts::{
     Facts, Outlook, SlotReplica,
@@ -16,13 +13,18 @@ use crate::facts::{
     revisions::{is_first_deploy, is_unproven},
 };
 
-/// Whether the rollout has to pass the watch.
-fn applies(facts: &Facts<'_>) -> bool {
-    let (update, rollout) = (&facts.service.spec.update, &facts.rollout);
+pub(crate) fn is_enabled(facts: &Facts<'_>) -> bool {
+    let update = &facts.service.spec.update;
     update.watch > update.min_ready
         && update.on_failure != OnFailure::Continue
-        && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
         && facts.service.halt().is_none()
+}
+
+/// Whether the rollout has to pass the watch.
+pub(crate) fn applies(facts: &Facts<'_>) -> bool {
+    let rollout = &facts.rollout;
+    is_enabled(facts)
+        && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
         && (is_first_deploy(facts) || rollout.from.is_some_and(|old| is_unproven(facts, rollout.to, old)))
 }
 
@@ -36,13 +38,6 @@ pub(crate) fn covers(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
     replica.revision == facts.rollout.to && !replica.observed.is_some_and(has_passed) && applies(facts)
 }
 
-/// Whether a container has crashed just now. Older exits may have been tolerated while another service was starting.
-pub(crate) fn has_crashed(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
-    container.last_exit.as_ref().is_some_and(|exit| {
-        exit.cause != ExitCause::Unknown && facts.now.since(exit.at) < facts.service.spec.update.watch
-    })
-}
-
 /// Returns the time at which a replica fails that still runs, but has lost its readiness. Its check may depend on a service
 /// that is starting, and nothing announces the end of that. A first deploy has its whole deadline, because programs
 /// also restart to end their setup.
@@ -53,7 +48,8 @@ pub(crate) fn recovery_due(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Opti
         return Some(seen.timeline.started? + facts.service.spec.update.healthy_deadline);
     }
     let has_kept_running = |container: &ContainerObserved| matches!(container.state, ContainerState::Running { since, ready: false, .. } if since + REPORT_DELAY < lost_at);
-    let from = if neighbours::are_starting(facts, |_| true) { facts.now } else { lost_at };
+    let ends = neighbours::outages(facts, |_| true).map(|outage| outage.end().unwrap_or(facts.now));
+    let from = ends.fold(lost_at, Timestamp::max);
     seen.containers.iter().any(has_kept_running).then(|| from + facts.service.spec.update.watch)
 }
 

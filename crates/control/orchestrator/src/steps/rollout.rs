@@ -19,7 +19,7 @@ use crate::{
         Eviction, Held, SlotReplica,
         others::{migrations, visitors},
     },
-    judge::{error_rates, failure, watch},
+    judge::{self, failure, watch},
     steps::{
         Draft,
         slots::{failback, global, holding, members, scale, vacancy},
@@ -57,7 +57,7 @@ const SILENT_TOO_LONG: Millis = Millis::from_secs(30);
 
 /// Stops every outdated replica that may stop now.
 fn stop_outdated(draft: &mut Draft<'_>) {
-    let (mut available, is_suspect) = (draft.available(), error_rates::suspicion(draft).is_some());
+    let (mut available, is_suspect) = (draft.available(), judge::suspicion(draft).is_some());
     let has_visitors = keeps_old(draft);
     let mut outdated = draft.all_outdated();
     outdated.sort_by_key(|old| (old.primary_since(), !is_spare(draft, old)));
@@ -331,7 +331,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>) {
         || draft.rollout.awaited_run.is_some()
         || target == draft.rollout.to && migrations::holding_job(draft.state, draft.service).is_some()
         || target == draft.rollout.to && draft.held == Held::ByOther
-        || error_rates::doubt(draft).is_some()
+        || judge::doubt(draft).is_some()
         || watch::outlook(draft).is_some()
         || !(draft.is_all_available_at_target() || is_back_where_it_began(draft))
     {

@@ -4,8 +4,7 @@
 //! (`agent_core/src/restart.rs`), and the rollout tolerates such exits:
 //! - The first rollout of a service tolerates them until `healthyDeadline`, because there is no revision to roll back
 //!   to. With `failFast`, it does so only while a service in `dependsOnStart` is starting.
-//! - A later rollout tolerates them while a neighbour is starting, and for a short time after that, until its own
-//!   programs have been restarted (`neighbours`).
+//! - A later rollout tolerates the exit of a process that has started before its `neighbours` were up.
 //!
 //! Exits of a command that does not exist or cannot be executed are never tolerated.
 //!

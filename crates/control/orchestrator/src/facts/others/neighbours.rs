@@ -1,9 +1,9 @@
-//! The other services of a namespace whose start can explain the exits of a new replica, or its failed checks.
+//! The other services of a namespace whose start can explain the exits of a new replica, its failed checks or its errors.
 //!
-//! A neighbour counts only if the service can call it, and if it was really down: it is new, or has stopped first. Jobs
-//! count while they run, because they may be migrating. Start at [`are_starting`].
+//! Neighbours are the jobs that run for a deploy, and the services that are new or have stopped first. Those that depend
+//! on this service, keep exiting or never appear do not count. Start at [`outages`].
 
-use model::{AllowRule, Caller, Millis, Name, Observed, RolloutPhase, Service, Timestamp, UpdateOrder};
+use model::{Millis, Name, Observed, RolloutPhase, Service, Timestamp, UpdateOrder};
 
 use crate::facts::{
     Facts, RolloutLimits,
@@ -11,92 +11,87 @@ use crate::facts::{
     replica::ended_twice,
 };
 
-/// How long exits are tolerated after the rollout of a neighbour has ended. Longer than the restart backoff of a node at
-/// that point.
-const TOLERATED_AFTER: Millis = Millis::from_secs(30);
+/// The time in which a neighbour has to appear. One without a check counts as up so long after its start.
+const STARTS_WITHIN: Millis = Millis::from_secs(30);
 
-/// Whether a neighbour is starting, or has just started. Those that depend on this service, that fail themselves or that
-/// make no progress do not count.
-pub(crate) fn are_starting(facts: &Facts<'_>, may_be_needed: impl Fn(&Name) -> bool) -> bool {
+/// The time in which a neighbour did not answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outage {
+    Lasts,
+    /// This time is in the future while a ready neighbour without a check may not listen yet.
+    Ends(Timestamp),
+}
+
+impl Outage {
+    pub(crate) fn ends_after(self, at: Timestamp) -> bool {
+        self.end().is_none_or(|up| at < up)
+    }
+
+    pub(crate) fn end(self) -> Option<Timestamp> {
+        match self {
+            Outage::Lasts => None,
+            Outage::Ends(up) => Some(up),
+        }
+    }
+}
+
+/// Iterates over the last outage of each neighbour.
+pub(crate) fn outages(
+    facts: &Facts<'_>,
+    may_be_needed: impl Fn(&Name) -> bool,
+) -> impl Iterator<Item = Outage> {
     let key = &facts.service.key;
-    let others = facts.state.services_in(&key.namespace).filter(|other| other.key != *key);
-    let mut others =
-        others.filter(|other| may_be_needed(&other.key.name) && !depends_on(facts.state, other, key));
-    others.any(|other| is_starting(facts, other) && was_down(facts, other) && admits(facts, other))
+    let others = facts.state.services_in(&key.namespace).filter(move |other| {
+        other.key != *key && may_be_needed(&other.key.name) && !depends_on(facts.state, other, key)
+    });
+    others.filter_map(|other| if other.spec.is_job() { of_job(other) } else { of_service(facts, other) })
 }
 
-fn is_starting(facts: &Facts<'_>, other: &Service) -> bool {
-    let has_just_started = |at: Timestamp| {
-        (facts.rollout.started_at..=facts.now).contains(&at)
-            && facts.now < at + TOLERATED_AFTER
-            && may_answer(facts, other)
-    };
-    match other.rollout.phase {
-        RolloutPhase::Progressing if is_only_watched(facts.state, other) => {
-            has_just_started(other.rollout.progressed_at)
-        }
-        RolloutPhase::Progressing => {
-            let must_start_by = other.rollout.started_at + other.spec.update.healthy_deadline;
-            facts.now < must_start_by && makes_progress(facts, other)
-        }
-        RolloutPhase::Completed { .. } if other.spec.update.watch > Millis::ZERO => {
-            has_just_started(other.rollout.progressed_at)
-        }
-        RolloutPhase::Completed { at } => has_just_started(at),
+/// A job may be migrating the database.
+fn of_job(job: &Service) -> Option<Outage> {
+    job.spec.rollout_cause()?;
+    match job.rollout.phase {
+        RolloutPhase::Progressing => job.runs.active().next().map(|_| Outage::Lasts),
+        RolloutPhase::Completed { at } => Some(Outage::Ends(at)),
         RolloutPhase::RollingBack { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
-            false
+            None
         }
     }
 }
 
-/// Whether the last rollout of a service has left its clients without an answer. With start-first it has not: without a
-/// check, a node keeps a replica from being ready until it listens like its predecessor.
-fn was_down(facts: &Facts<'_>, other: &Service) -> bool {
-    match other.spec.is_job() {
-        true => other.spec.rollout_cause().is_some(),
-        false => {
-            other.rollout.from.is_none()
-                || RolloutLimits::of(facts.state, other).order == UpdateOrder::StopFirst
+/// Start-first causes no outage: without a check, a node keeps a replica from being ready until it listens like its
+/// predecessor.
+fn of_service(facts: &Facts<'_>, other: &Service) -> Option<Outage> {
+    let rollout = &other.rollout;
+    if rollout.from.is_some() && RolloutLimits::of(facts.state, other).order == UpdateOrder::StartFirst {
+        return None;
+    }
+    let replicas = || facts.state.replicas_of(&other.key).filter(|replica| replica.run.is_none());
+    let new = replicas().filter(|replica| replica.revision == other.revision);
+    let new = Vec::from_iter(new.filter_map(|replica| facts.observations.replica(replica.id)));
+    let ended = new.iter().filter_map(|seen| up_at(other, seen)).max().map(Outage::Ends);
+    // A new leader may have no report yet.
+    let recorded = Outage::Ends(rollout.progressed_at);
+    match rollout.phase {
+        RolloutPhase::Completed { .. } => ended.or(Some(recorded)),
+        RolloutPhase::Progressing if is_only_watched(facts.state, other) => ended.or(Some(recorded)),
+        RolloutPhase::Progressing => {
+            let old_serve = replicas().any(|it| it.revision != other.revision && it.fills_slot())
+                && new.iter().all(|seen| seen.timeline.started.is_none());
+            let has_appeared = !new.is_empty() || facts.now < rollout.started_at + STARTS_WITHIN;
+            let makes_progress = facts.now < rollout.started_at + other.spec.update.healthy_deadline
+                && new.iter().all(|seen| ended_twice(seen).is_none());
+            (!old_serve && has_appeared && makes_progress).then(|| ended.unwrap_or(Outage::Lasts))
+        }
+        RolloutPhase::RollingBack { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
+            None
         }
     }
 }
 
-/// Whether a service that has started is no plain worker. A database without a check may not listen yet.
-fn may_answer(facts: &Facts<'_>, other: &Service) -> bool {
-    let template = &other.spec.template;
-    if other.spec.is_job() {
-        // No exit came before the end of a job for which the service has waited.
-        return !depends_on(facts.state, facts.service, &other.key)
-            || facts.service.spec.depends_on_start.contains(&other.key.name);
-    }
-    !template.ports.is_empty()
-        || !template.volumes().is_empty()
-        || depends_on(facts.state, facts.service, &other.key)
-        || new_replicas(facts, other).any(|seen| seen.listens)
-}
-
-/// Whether the rules of a neighbour may let this service connect.
-fn admits(facts: &Facts<'_>, other: &Service) -> bool {
-    let caller = Caller { service: Some(facts.service.key.clone()), addresses: Vec::new() };
-    let allows = |rule: &AllowRule| {
-        rule.has_addresses() || rule.resolve(&other.key.namespace, [].iter()).allows(&caller)
-    };
-    let is_own = |network| facts.state.networks_of(facts.service).any(|own| own == network);
-    other.spec.is_job()
-        || facts.state.allow_from(other).is_none_or(|rules| rules.iter().any(allows))
-        || facts.state.networks_of(other).any(is_own)
-}
-
-/// Whether new replicas of the service were reported soon after its rollout began, and none of them exits repeatedly.
-fn makes_progress(facts: &Facts<'_>, other: &Service) -> bool {
-    let is_there =
-        new_replicas(facts, other).next().is_some() || facts.now < other.rollout.started_at + TOLERATED_AFTER;
-    is_there && new_replicas(facts, other).all(|seen| ended_twice(seen).is_none())
-}
-
-fn new_replicas<'a>(facts: &Facts<'a>, service: &'a Service) -> impl Iterator<Item = &'a Observed> + use<'a> {
-    let observations = facts.observations;
-    let replicas = facts.state.replicas_of(&service.key);
-    let new = replicas.filter(|replica| replica.revision == service.revision && replica.run.is_none());
-    new.filter_map(move |replica| observations.replica(replica.id).map(|seen| &**seen))
+fn up_at(service: &Service, seen: &Observed) -> Option<Timestamp> {
+    let has_check = service.spec.template.main.health.readiness.is_some()
+        || seen.containers.last().is_some_and(|main| main.image_probe.is_some());
+    let ready = seen.timeline.ready?;
+    Some(if has_check { ready } else { ready.max(seen.timeline.started? + STARTS_WITHIN) })
 }

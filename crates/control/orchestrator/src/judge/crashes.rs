@@ -1,0 +1,86 @@
+//! Crashes of new replicas: for how long they count, which of them are excused, and how long one leaves a doubt.
+//!
+//! Crashes count until the release of a revision ends or awaits a promotion, also after its own rollout has completed.
+//! Start at [`are_counted`].
+
+use model::{
+    ContainerObserved, Exit, ExitCause, ReleaseChange, ReleaseState, RevisionStatus, RolloutPhase, Timestamp,
+};
+
+use crate::{
+    facts::{
+        Facts, SlotReplica,
+        others::neighbours,
+        replica::can_never_start,
+        revisions::{is_first_deploy, is_restart},
+    },
+    judge::{Doubt, watch},
+};
+
+/// Whether the crashes of a replica that has been available can fail its revision. First deploys tolerate them.
+pub(crate) fn are_counted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
+    let (service, rollout) = (facts.service, &facts.rollout);
+    let mut releases = facts.state.open_releases().rev();
+    let release = releases.find_map(|release| Some((release, release.service(&service.key)?)));
+    if replica.revision != rollout.to
+        || release.is_some_and(|(it, _)| it.state == ReleaseState::AwaitsPromotion)
+    {
+        return false;
+    }
+    let RolloutPhase::Completed { .. } = rollout.phase else {
+        // A blue-green rollout keeps its old replicas long after its release.
+        let is_over = service.awaits_promotion() || store::has_switched(service) && release.is_none();
+        return watch::applies(facts) && !is_first_deploy(facts) && !is_over;
+    };
+    let mut earlier = facts.state.revisions(&service.key).filter(|it| it.number != rollout.to);
+    watch::is_enabled(facts)
+        && release.is_some_and(|(release, part)| {
+            release.state == ReleaseState::Running
+                && (part.change, part.revision) == (ReleaseChange::Changed, rollout.to)
+        })
+        && rollout.from.is_some_and(|old| !is_restart(facts, rollout.to, old))
+        && earlier.any(|revision| revision.status == RevisionStatus::Stable)
+}
+
+/// Returns the last exit of a container if its program has failed. A reboot of the host is no fault of the program.
+pub(crate) fn last(container: &ContainerObserved) -> Option<&Exit> {
+    container.last_exit.as_ref().filter(|exit| !exit.cause.is_success() && exit.cause != ExitCause::Unknown)
+}
+
+/// Whether the last crash of a container is news. Earlier ones may be from a time in which none counted.
+pub(crate) fn is_recent(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
+    last(container).is_some_and(|exit| match facts.rollout.phase {
+        // The failure has to last until the release has ended.
+        RolloutPhase::Completed { at } => {
+            let release = facts.state.release_of(&facts.service.key);
+            exit.at >= release.map_or(at, |release| release.since.max(at))
+        }
+        _ => facts.now.since(exit.at) < facts.service.spec.update.watch,
+    })
+}
+
+/// Whether the last process of a container may have ended because another service was still starting.
+pub(crate) fn is_excused(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
+    let Some(exit) = container.last_exit.as_ref().filter(|_| !can_never_start(container)) else {
+        return false;
+    };
+    let (spec, is_first) = (&facts.service.spec, is_first_deploy(facts));
+    let started = Timestamp(exit.at.0.saturating_sub(exit.ran_for.0));
+    let mut outages = neighbours::outages(facts, |name| !is_first || spec.depends_on_start.contains(name));
+    is_first && !spec.update.fail_fast || outages.any(|outage| outage.ends_after(started))
+}
+
+/// Returns the doubt about a revision after a crash, also an excused one. Its next process may only need as long to crash.
+pub(crate) fn doubt(facts: &Facts<'_>) -> Option<Doubt> {
+    let update = &facts.service.spec.update;
+    let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
+    let end = |new: SlotReplica<'_>| {
+        let seen = new.observed?;
+        let exit = seen.containers.iter().filter_map(last).max_by_key(|exit| exit.at)?;
+        let latest = exit.at + update.healthy_deadline;
+        let proven = seen.ready_since.map_or(latest, |since| since + update.watch + exit.ran_for);
+        are_counted(facts, &new).then(|| proven.min(latest))
+    };
+    let until = successors.filter_map(end).max().filter(|until| facts.now < *until)?;
+    Some(Doubt { reason: format!("revision {} has crashed; watching it for longer", facts.target), until })
+}
