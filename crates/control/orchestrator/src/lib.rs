@@ -20,7 +20,7 @@
 //!
 //! Start reading at [`reconcile`]. The folders are layers, and each imports only those before it in this list:
 //! - `facts`: describes a service, its replicas, its revisions, its traffic, and the services that it waits for.
-//! - `judge`: decides whether a rollout has failed, or is still in doubt.
+//! - `judge`: decides whether a rollout or a release has failed, or is still in doubt. [`Judge`] is its entry for the leader.
 //! - `steps`: creates, starts and stops replicas, and carries out the verdict.
 //! - `explain`: tells users what the service waits for.
 
@@ -41,7 +41,7 @@ use crate::{
         Facts, Outlook,
         others::{self, visitors},
         revisions::ends_group,
-        trial,
+        trial::{self, Next as TrialStep, of_new_service as first_trial},
     },
     judge::watch,
     steps::{
@@ -53,16 +53,19 @@ use crate::{
     },
 };
 
-pub use explain::counts::{Counts, counts};
 pub use facts::{
     RolloutLimits,
+    counts::{Counts, counts},
     others::{
         migrations::awaited_migrations,
         visitors::{continues_release, has_not_replaced, holder},
     },
     revisions::rollback_target,
-    trial::{Next as TrialStep, of_new_service as first_trial},
     wanted::{Wanted, wanted},
+};
+pub use judge::{
+    release::{Doubts, Standing},
+    service::{Judge, verdict_of_rollout},
 };
 pub use steps::{
     Plan,

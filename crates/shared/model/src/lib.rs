@@ -90,6 +90,7 @@ pub mod token;
 mod trial;
 pub mod trust;
 pub mod value_set;
+pub mod verdict;
 pub mod volume;
 mod volume_copy;
 pub mod volume_inventory;
@@ -218,6 +219,7 @@ pub use value_set::{
     Content, EnvValue, MountedValues, SecretBytes, TextPart, TextTemplate, ValueRef, ValueSet, ValueSetKey,
     ValueSetKind, Values,
 };
+pub use verdict::Reason as FailureReason;
 pub use volume::{
     CopyProgress, CopyState, IncomingCopy, OnDrain, Transfer, TransferKey, TransferPhase, TransferPurpose,
     Volume, VolumeKey, VolumeOrders, VolumeReport,

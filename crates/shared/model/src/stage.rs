@@ -183,6 +183,13 @@ impl Service {
             && self.stage().is_some_and(|(stage, progress)| stage.pause.is_none() && progress.since.is_some())
     }
 
+    /// Whether a blue-green rollout sends all traffic to the new revision, and only keeps the previous replicas.
+    pub fn only_keeps_old_replicas(&self) -> bool {
+        matches!(self.spec.update.strategy, Strategy::BlueGreen(_))
+            && self.rollout.phase == RolloutPhase::Progressing
+            && self.stage().is_some_and(|(_, progress)| progress.traffic == 100)
+    }
+
     /// Returns the target of a paused rollout, which any change of the service sets going again. A paused rollback has none.
     pub fn paused_target(&self) -> Option<RevisionNumber> {
         let is_paused = matches!(self.rollout.phase, RolloutPhase::Paused { .. });

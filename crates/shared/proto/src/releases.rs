@@ -2,7 +2,7 @@
 
 use model::{
     Atomic, Commit, ContentId, Generation, Millis, Release, ReleaseFailure, ReleaseOptions, ReleasedService,
-    ReplacedValues, RevisionNumber, Timestamp,
+    ReplacedValues, RevisionNumber, Timestamp, verdict,
 };
 
 use crate::{table, v1};
@@ -13,6 +13,18 @@ table::enums! {
     }
     ReleaseChange { Created, Changed, Unchanged, AlreadyDown }
     FailureKind { RolledBack, Paused, Late, Unplaceable, Route }
+    FailureReason as v1::judgement::Reason {
+        RolledBack, Paused, Run, UnknownRun, Hook, Crashes, Upgrade, Late, NoNode, Route
+    }
+}
+
+table::oneofs! {
+    verdict::Verdict as v1::judgement::Verdict {
+        Open => Open(v1::judgement::Plain),
+        Done => Done(v1::judgement::Plain),
+        AwaitsPromotion => AwaitsPromotion(v1::judgement::Plain),
+        Failed(failure: message) => Failed,
+    }
 }
 
 table::conversions! {
@@ -59,6 +71,20 @@ table::conversions! {
     ReleaseFailure as v1::ReleaseFailure {
         kind: value(v1::FailureKind),
         reason: same,
+    }
+    verdict::Judgement as v1::Judgement {
+        verdict: oneof,
+        doubt: optional,
+        serves: same,
+    }
+    verdict::Doubt as v1::judgement::Doubt {
+        failure: required,
+        patience as patience_ms: newtype(Millis),
+        arose_at as arose_at_unix_ms: optional_newtype(Timestamp),
+    }
+    verdict::Failure as v1::judgement::Failure {
+        reason: value(v1::judgement::Reason),
+        text: same,
     }
     model::Handover as v1::Handover {
         from: required,

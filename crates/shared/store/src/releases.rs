@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    LastRelease, Name, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber, ServiceKey,
+    LastRelease, Name, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber, Service, ServiceKey,
     rollout::{as_released, without_secrets},
 };
 
@@ -42,6 +42,12 @@ impl State {
     pub fn is_followed(&self, release: &Release) -> bool {
         let mut later = self.releases().rev().take_while(|it| it.number > release.number);
         later.any(|it| it.services.iter().any(|part| release.service(&part.key).is_some()))
+    }
+
+    /// Whether the undo of its last release leaves a service as it is, because it is a script that has done its work.
+    pub fn stays_as_script(&self, service: &Service) -> bool {
+        let earlier = service.last_release.as_ref().and_then(|it| self.revision(&service.key, it.from?));
+        earlier.is_some_and(|earlier| service.stays_as_script(earlier))
     }
 
     /// Whether the leader is writing the commands that take back a change of a service.

@@ -8,7 +8,6 @@ use model::{
 use crate::{
     Error, amend,
     status::{ClusterStatus, ServiceView},
-    wait::rollouts::only_keeps_old_replicas,
 };
 
 /// Returns the service of a release, unless it was deleted since. A new one of that name has the same revision numbers.
@@ -34,7 +33,7 @@ pub fn result(release: &Release, part: &ReleasedService, status: &ClusterStatus)
         (_, None) => "superseded",
         (_, Some(service)) => match service.rollout.phase {
             RolloutPhase::Completed { .. } => "deployed",
-            RolloutPhase::Progressing if only_keeps_old_replicas(service) => "deployed",
+            RolloutPhase::Progressing if service.only_keeps_old_replicas() => "deployed",
             RolloutPhase::Progressing if service.awaits_promotion() => "staged",
             RolloutPhase::Progressing => "running",
             RolloutPhase::Paused { .. } => "paused",

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use model::{
     AllowRule, Bytes, Event, EventKind, LastRelease, MilliCpu, Mode, Node, NodeId, NodeReadiness, Observed,
     Replica, Revision, RevisionNumber, RevisionStatus, Service, ServiceKey, Timestamp, Usage, WaitingOn,
+    verdict::Judgement,
 };
 use proto::{DecodeError, allow_from_from_wire, v1};
 
@@ -49,6 +50,8 @@ pub struct ServiceView {
     /// The names of the nodes in [`Service::runs`]. Removed nodes are missing.
     pub attempt_nodes: BTreeMap<NodeId, String>,
     pub waiting_on: Vec<Waiting>,
+    /// `None` from a server of the previous release, and if this program does not know its reason.
+    pub judgement: Option<Judgement>,
     /// The number of slots that the service should have. For a global service it depends on the nodes.
     pub wanted: u32,
     pub ready: u32,
@@ -243,6 +246,7 @@ impl ServiceView {
             abort_to: found.abort_to.filter(|number| *number > 0).map(RevisionNumber),
             stops_first: found.stops_first.unwrap_or_default(),
             lacks_responses: found.lacks_responses,
+            judgement: found.judgement.and_then(|judgement| judgement.try_into().ok()),
             service,
             rolled_back,
             revisions,

@@ -8,7 +8,7 @@ use std::{
 
 use model::{
     Generation, Name, RevisionNumber, Rollout, RolloutPhase, Service, ServiceKey, Slot, Timestamp,
-    Unplaceable, Version, WaitingOn,
+    Unplaceable, Version, WaitingOn, verdict,
 };
 use proto::v1::{self, control_server::ControlServer, image_registry_server::ImageRegistryServer};
 use tempfile::TempDir;
@@ -166,6 +166,21 @@ impl Control {
     }
 }
 
+/// Adds the judgement of a leader.
+fn judged(found: &v1::ServiceStatus) -> v1::ServiceStatus {
+    let service = found.service.clone().and_then(|service| Service::try_from(service).ok());
+    let doubt = found.waiting_on.iter().find_map(|waiting| {
+        let WaitingOn::Placement { reason, .. } = waiting.waiting_on.clone()?.try_into().ok()? else {
+            return None;
+        };
+        let failure = verdict::Reason::NoNode.with(format!("cannot be scheduled: {reason}"));
+        Some(verdict::Doubt { failure, patience: model::Millis::from_secs(10), arose_at: None })
+    });
+    let verdict = service.as_ref().map(orchestrator::verdict_of_rollout).unwrap_or_default();
+    let judgement = verdict::Judgement { verdict, doubt, serves: found.available > 0 };
+    v1::ServiceStatus { judgement: Some((&judgement).into()), ..found.clone() }
+}
+
 fn status(script: &Script, request: &v1::StatusRequest) -> v1::StatusResponse {
     use v1::status_request::Services;
     let takes = |found: &&v1::ServiceStatus| {
@@ -178,7 +193,7 @@ fn status(script: &Script, request: &v1::StatusRequest) -> v1::StatusResponse {
         }
     };
     v1::StatusResponse {
-        services: script.services.iter().filter(takes).cloned().collect(),
+        services: script.services.iter().filter(takes).map(judged).collect(),
         events: if request.events { script.events.clone() } else { Vec::new() },
         now_unix_ms: 100_000,
         ..v1::StatusResponse::default()

@@ -57,7 +57,7 @@ fn each_result_of_a_rollout_has_its_exit_code() {
     let rolled_back = RolloutPhase::RolledBack { back_to, reason: reason(), at };
     check("rolled back", service("default", rolled_back), &[], 3, "rolled back to revision 1");
     let paused = RolloutPhase::Paused { reason: reason(), at, cause: model::PauseCause::Failure };
-    check("paused", service("default", paused), &[], 4, "the rollout is paused: web.1@2 exited with code 1");
+    check("paused", service("default", paused), &[], 4, "web.1@2 exited with code 1; the rollout is paused");
     let progressing = service("default", RolloutPhase::Progressing);
     check("too slow", progressing.clone(), &["--timeout", "300ms"], 5, "not finished within the timeout");
     let mut superseded = progressing;

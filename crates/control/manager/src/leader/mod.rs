@@ -70,7 +70,7 @@ pub(crate) struct Leader {
     pub(crate) nodes: Nodes,
     /// Whether a rollout may have failed. Its release is then decided before other rollouts take their next steps.
     are_releases_due: bool,
-    pub(crate) doubts: crate::requests::releases::Doubts,
+    pub(crate) doubts: orchestrator::Doubts,
     /// The last version of the state that had no running deadline. It saves a pass over all services in each tick.
     pub(crate) without_deadlines: Option<Version>,
 }

@@ -90,6 +90,12 @@ impl View {
         orchestrator::counts(&self.state, &self.observed, service, now)
     }
 
+    /// Returns the judge of rollouts. `now` is the cluster's time.
+    pub fn judge(&self, now: Timestamp) -> orchestrator::Judge<'_> {
+        let View { state, observed, waiting_on, .. } = self;
+        orchestrator::Judge { state, observed, waiting_on, now }
+    }
+
     /// Returns each node with the resources that its replicas reserve.
     pub fn node_loads(&self) -> Vec<scheduler::NodeView> {
         scheduler::views(&self.state, &self.observed).1

@@ -8,5 +8,3 @@ pub(crate) mod group;
 pub(crate) mod hold;
 mod skipped_nodes;
 pub(crate) mod stage;
-
-pub(crate) mod counts;

@@ -10,6 +10,7 @@ pub(crate) mod wanted;
 mod eviction;
 mod limits;
 
+pub(crate) mod counts;
 pub(crate) mod others;
 pub(crate) mod replica;
 pub(crate) mod revisions;

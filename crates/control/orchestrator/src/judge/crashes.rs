@@ -10,7 +10,7 @@ use model::{
 use crate::{
     facts::{
         Facts, SlotReplica,
-        others::neighbours,
+        others::{neighbours, visitors::continues_release},
         replica::can_never_start,
         revisions::{is_first_deploy, is_restart},
     },
@@ -35,10 +35,11 @@ pub(crate) fn are_counted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool 
     let mut earlier = facts.state.revisions(&service.key).filter(|it| it.number != rollout.to);
     watch::is_enabled(facts)
         && release.is_some_and(|(release, part)| {
-            release.state == ReleaseState::Running
-                && (part.change, part.revision) == (ReleaseChange::Changed, rollout.to)
+            let is_own = part.revision == rollout.to || continues_release(facts.state, part, service);
+            release.state == ReleaseState::Running && part.change == ReleaseChange::Changed && is_own
         })
-        && rollout.from.is_some_and(|old| !is_restart(facts, rollout.to, old))
+        // Scaling begins a rollout too, so the record of the release has the earlier revision.
+        && service.last_release.as_ref().and_then(|it| it.from).is_some_and(|old| !is_restart(facts, rollout.to, old))
         && earlier.any(|revision| revision.status == RevisionStatus::Stable)
 }
 

@@ -17,9 +17,7 @@ pub(crate) fn cause(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     let was_available = seen.was_ever_ready_for(min_ready, facts.now);
     if was_available && replica.closed_port.is_none() && !replica.ended_early {
         let is_judged = watch::covers(facts, replica) || crashes::are_counted(facts, replica);
-        let words =
-            is_judged.then(|| crashed(facts, seen).or_else(|| unready_in_watch(facts, replica)))??;
-        return Some(format!("{} {words}", label(facts, replica)));
+        return is_judged.then(|| of_available(facts, replica))?;
     }
     let early = || {
         replica.ended_early.then(|| match was_available {
@@ -60,11 +58,15 @@ fn has_ended_badly(container: &ContainerObserved) -> bool {
     is_over && container.last_exit.as_ref().is_some_and(|exit| !exit.cause.is_success())
 }
 
-fn crashed(facts: &Facts<'_>, seen: &Observed) -> Option<String> {
-    ended_for_good(seen).or_else(|| {
+/// Returns the reason why a replica that has been available counts as failed.
+pub(crate) fn of_available(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {
+    let seen = replica.observed?;
+    let crashed = || {
         ended_twice(seen).filter(|container| crashes::is_recent(facts, container))?;
         ended_too_often(facts, seen, facts.service.spec.update.watch)
-    })
+    };
+    let words = ended_for_good(seen).or_else(crashed).or_else(|| unready_in_watch(facts, replica))?;
+    Some(format!("{} {words}", label(facts, replica)))
 }
 
 fn unready_in_watch(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<String> {

@@ -15,7 +15,11 @@
 //! changed the data ([`ReportedCopies::newer_data`]).
 //!
 //! Start at [`judge`]. `failure` judges one replica, `crashes` its exits, and `error_rates` its answers. `watch` and
-//! `pause` decide when a revision or a stage has proven itself.
+//! `pause` decide when a revision or a stage has proven itself. `service` makes the verdict that users get, and
+//! `release` adds the rules for the services of a release.
+
+pub(crate) mod release;
+pub(crate) mod service;
 
 pub(crate) mod crashes;
 pub(crate) mod failure;
@@ -34,7 +38,7 @@ use crate::facts::{
     revisions::{loses_writes, rollback_target},
 };
 
-pub(crate) enum Verdict {
+pub(crate) enum Decision {
     Continue,
     RollBack { back_to: RevisionNumber, reason: String },
     Pause { reason: String, cause: PauseCause },
@@ -57,28 +61,28 @@ pub(crate) fn doubt(facts: &Facts<'_>) -> Option<Doubt> {
     error_rates::doubt(facts).or_else(|| crashes::doubt(facts).filter(|_| facts.available_at_target() > 0))
 }
 
-pub(crate) fn judge(facts: &Facts<'_>) -> Verdict {
+pub(crate) fn judge(facts: &Facts<'_>) -> Decision {
     match facts.rollout.phase {
         RolloutPhase::Progressing => {}
         RolloutPhase::RollingBack { back_to, .. } => {
-            return missed_progress_deadline(facts).map_or(Verdict::Continue, |reason| Verdict::Pause {
+            return missed_progress_deadline(facts).map_or(Decision::Continue, |reason| Decision::Pause {
                 reason: format!("the rollback to revision {back_to} failed as well: {reason}"),
                 cause: PauseCause::Failure,
             });
         }
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
-            return Verdict::Continue;
+            return Decision::Continue;
         }
     }
     let on_failure = reaction(facts);
     if on_failure == OnFailure::Continue && !matches!(facts.dependencies, Dependencies::RunFailed { .. }) {
-        return Verdict::Continue;
+        return Decision::Continue;
     }
     let is_upgrading = |new: SlotReplica<'_>| new.may_be_upgrading && !awaits_founder(facts, &new);
     if facts.wanted_slots().filter_map(|slot| facts.successor(slot)).any(is_upgrading) {
         // A failed dependency would otherwise cause a rollback as soon as the upgrade is complete.
-        let pause = |reason| Verdict::Pause { reason, cause: PauseCause::Failure };
-        return failed_dependency(facts).map_or(Verdict::Continue, pause);
+        let pause = |reason| Decision::Pause { reason, cause: PauseCause::Failure };
+        return failed_dependency(facts).map_or(Decision::Continue, pause);
     }
     let failed = |reason| (reason, PauseCause::Failure);
     let found = failed_dependency(facts)
@@ -87,16 +91,16 @@ pub(crate) fn judge(facts: &Facts<'_>) -> Verdict {
         .map(failed)
         .or_else(|| Some((error_rates::failure(facts)?, PauseCause::ErrorRate)))
         .or_else(|| missed_progress_deadline(facts).map(failed));
-    let Some((reason, cause)) = found else { return Verdict::Continue };
+    let Some((reason, cause)) = found else { return Decision::Continue };
     match on_failure {
         OnFailure::Rollback => match rollback_target(facts.state, facts.service, facts.target) {
             Some(back_to) if !loses_writes(facts, back_to) => match newer_data(facts, back_to) {
-                None => Verdict::RollBack { back_to, reason },
-                Some(obstacle) => Verdict::Pause { reason: format!("{reason}; {obstacle}"), cause },
+                None => Decision::RollBack { back_to, reason },
+                Some(obstacle) => Decision::Pause { reason: format!("{reason}; {obstacle}"), cause },
             },
-            Some(_) | None => Verdict::Pause { reason, cause },
+            Some(_) | None => Decision::Pause { reason, cause },
         },
-        OnFailure::Pause | OnFailure::Continue => Verdict::Pause { reason, cause },
+        OnFailure::Pause | OnFailure::Continue => Decision::Pause { reason, cause },
     }
 }
 

@@ -1,27 +1,27 @@
-//! Carries out the verdict about a rollout, or the abort by a user.
+//! Carries out the decision about a rollout, or the abort by a user.
 
 use model::{RevisionNumber, Service, Stage, StageProgress};
 use store::{State, Step};
 
 use crate::{
     facts::revisions::rollback_target,
-    judge::Verdict,
+    judge::Decision,
     steps::{Draft, rollout},
 };
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target. A failed stage
 /// loses its traffic in both cases.
-pub(crate) fn enforce(draft: &mut Draft<'_>, verdict: Verdict) {
-    match verdict {
-        Verdict::Continue => {}
-        Verdict::RollBack { back_to, reason } => {
+pub(crate) fn enforce(draft: &mut Draft<'_>, decision: Decision) {
+    match decision {
+        Decision::Continue => {}
+        Decision::RollBack { back_to, reason } => {
             if draft.rollout.stage.is_some() {
                 draft.set_stage(during_rollback(draft.stage(), back_to));
             }
             draft.roll_back(back_to, reason);
             rollout::record_progress(draft);
         }
-        Verdict::Pause { reason, cause } => {
+        Decision::Pause { reason, cause } => {
             // The new replicas lose their traffic but stay for inspection, and a resume repeats the stage.
             if let Some((_, progress)) = draft.stage() {
                 draft.set_stage(Some(StageProgress { traffic: 0, since: None, ..progress }));

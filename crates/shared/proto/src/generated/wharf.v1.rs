@@ -7676,6 +7676,112 @@ pub struct ReleaseFailure {
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
 }
+/// The leader's judgement of the last rollout of a service. `crates/shared/model/src/verdict.rs` explains the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Judgement {
+    #[prost(message, optional, tag = "5")]
+    pub doubt: ::core::option::Option<judgement::Doubt>,
+    #[prost(bool, tag = "6")]
+    pub serves: bool,
+    #[prost(oneof = "judgement::Verdict", tags = "1, 2, 3, 4")]
+    pub verdict: ::core::option::Option<judgement::Verdict>,
+}
+/// Nested message and enum types in `Judgement`.
+pub mod judgement {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Plain {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Doubt {
+        #[prost(message, optional, tag = "1")]
+        pub failure: ::core::option::Option<Failure>,
+        #[prost(uint64, tag = "2")]
+        pub patience_ms: u64,
+        #[prost(uint64, optional, tag = "3")]
+        pub arose_at_unix_ms: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Failure {
+        #[prost(enumeration = "Reason", tag = "1")]
+        pub reason: i32,
+        /// Continues the name of the service.
+        #[prost(string, tag = "2")]
+        pub text: ::prost::alloc::string::String,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        Unspecified = 0,
+        RolledBack = 1,
+        Paused = 2,
+        Run = 3,
+        UnknownRun = 4,
+        Hook = 5,
+        Crashes = 6,
+        Upgrade = 7,
+        Late = 8,
+        NoNode = 9,
+        Route = 10,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::RolledBack => "REASON_ROLLED_BACK",
+                Self::Paused => "REASON_PAUSED",
+                Self::Run => "REASON_RUN",
+                Self::UnknownRun => "REASON_UNKNOWN_RUN",
+                Self::Hook => "REASON_HOOK",
+                Self::Crashes => "REASON_CRASHES",
+                Self::Upgrade => "REASON_UPGRADE",
+                Self::Late => "REASON_LATE",
+                Self::NoNode => "REASON_NO_NODE",
+                Self::Route => "REASON_ROUTE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "REASON_ROLLED_BACK" => Some(Self::RolledBack),
+                "REASON_PAUSED" => Some(Self::Paused),
+                "REASON_RUN" => Some(Self::Run),
+                "REASON_UNKNOWN_RUN" => Some(Self::UnknownRun),
+                "REASON_HOOK" => Some(Self::Hook),
+                "REASON_CRASHES" => Some(Self::Crashes),
+                "REASON_UPGRADE" => Some(Self::Upgrade),
+                "REASON_LATE" => Some(Self::Late),
+                "REASON_NO_NODE" => Some(Self::NoNode),
+                "REASON_ROUTE" => Some(Self::Route),
+                _ => None,
+            }
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Verdict {
+        #[prost(message, tag = "1")]
+        Open(Plain),
+        #[prost(message, tag = "2")]
+        Done(Plain),
+        #[prost(message, tag = "3")]
+        AwaitsPromotion(Plain),
+        #[prost(message, tag = "4")]
+        Failed(Failure),
+    }
+}
 /// A config or secret that a release has changed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplacedValues {
@@ -10830,6 +10936,9 @@ pub struct ServiceStatus {
     /// Whether the service is behind a route, and the leader knows of no response of its current revision.
     #[prost(bool, tag = "15")]
     pub lacks_responses: bool,
+    /// Absent from servers of version 0.5. In a stale answer it has no doubt.
+    #[prost(message, optional, tag = "17")]
+    pub judgement: ::core::option::Option<Judgement>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatus {

@@ -2,10 +2,12 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
+use client::wait::{Verdict, WaitTarget};
 use client::{
     deploy::ServiceChange,
     status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting},
 };
+use model::verdict::{Doubt, Judgement, Reason};
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Exit, ExitCause, Generation, LimitHits, MilliCpu,
     Millis, Name, Node, NodeId, NodeInfo, NodeReadiness, Observed, Phase, Probe, ProbeAction, Replica,
@@ -249,7 +251,22 @@ pub fn view(service: Service) -> ServiceView {
         abort_to: None,
         stops_first: false,
         lacks_responses: false,
+        judgement: None,
     }
+}
+
+/// Evaluates a service with the verdict of a leader.
+pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeView]) -> Verdict {
+    let judged = found.map(|found| {
+        let doubt = found.waiting_on.iter().find_map(|waiting| {
+            let WaitingOn::Placement { reason, .. } = &waiting.on else { return None };
+            let failure = Reason::NoNode.with(format!("cannot be scheduled: {reason}"));
+            Some(Doubt { failure, patience: model::Millis::from_secs(10), arose_at: None })
+        });
+        let verdict = orchestrator::verdict_of_rollout(&found.service);
+        ServiceView { judgement: Some(Judgement { verdict, doubt, serves: true }), ..found.clone() }
+    });
+    client::wait::rollouts::evaluate(target, judged.as_ref(), nodes)
 }
 
 fn is_ready(view: &ReplicaView) -> bool {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use client::{
     status::{ServiceView, Waiting},
     views::{self, to_json},
-    wait::{Verdict, rollouts::evaluate},
 };
 use model::{
     Attempt, Ending, Exit, ExitCause, JobSpec, Millis, Mode, NodeId, ReplicaId, RevisionNumber, RolloutPhase,
@@ -14,6 +13,7 @@ use model::{
 
 use super::{
     check,
+    fixtures::evaluate,
     fixtures::{self, at, clock},
     verdicts::told,
 };
@@ -164,14 +164,4 @@ fn results_of_waiting_for_jobs_migrations_and_global_services() {
         format!("{what}\n  {}\n", told(&evaluate(&target, Some(&found), &[fixtures::node()])))
     };
     check("verdicts-jobs", &cases.map(tell).concat());
-}
-
-#[test]
-fn a_global_service_without_an_eligible_node_is_unplaceable() {
-    let mut found = ServiceView { wanted: 0, ..workload("agent", Mode::Global, completed(), Vec::new()) };
-    found.service.spec.placement.nodes.insert("dsik".to_owned(), "ssd".to_owned());
-    let target = WaitTarget::runs(found.service.key.clone(), 2, 2);
-    let verdict = evaluate(&target, Some(&found), &[fixtures::node()]);
-    let Verdict::Open(_, Some(doubt)) = verdict else { panic!("{verdict:?}") };
-    assert!(doubt.text.contains("label dsik=ssd"), "{doubt:?}");
 }

@@ -3,7 +3,7 @@
 use client::{
     routes::Routes,
     status::ServiceView,
-    wait::{Verdict, rollouts, routes::evaluate},
+    wait::{Verdict, routes::evaluate},
 };
 use model::{NodeReadiness, RevisionNumber, RolloutPhase, Route, StagePosition, StageProgress};
 use proto::v1::{self, apply_result::Outcome, certificate_status::State};
@@ -104,7 +104,7 @@ fn routes_and_stages() {
     );
     let target = WaitTarget::runs(awaiting.service.key.clone(), 2, 2);
     for found in [&canary(0), &awaiting] {
-        text += &format!("{}\n", told(&rollouts::evaluate(&target, Some(found), &[])));
+        text += &format!("{}\n", told(&fixtures::evaluate(&target, Some(found), &[])));
     }
     check("routes", &text);
 }

@@ -1,12 +1,9 @@
 //! The results of waiting for a service, with their exit codes.
 
-use client::{
-    status::ServiceView,
-    wait::{Verdict, rollouts::evaluate},
-};
+use client::{status::ServiceView, wait::Verdict};
 use model::{Generation, NodeReadiness, Phase, RevisionNumber, RolloutPhase};
 
-use super::{check, fixtures};
+use super::{check, fixtures, fixtures::evaluate};
 use crate::{exit::Code, wait::WaitTarget};
 
 const REASON: &str = "web.1@2 exited with code 1";

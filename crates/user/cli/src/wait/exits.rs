@@ -13,7 +13,6 @@ use client::{
     wait::{
         hints,
         last_log_lines::{self, LogSource},
-        rollouts::only_keeps_old_replicas,
     },
 };
 use model::{
@@ -130,7 +129,7 @@ impl ExitReporter {
             let (key, rollout) = (&found.service.key, &found.service.rollout);
             let has_failed = !matches!(rollout.phase, RolloutPhase::Completed { .. })
                 && !found.service.awaits_promotion()
-                && !only_keeps_old_replicas(&found.service);
+                && !found.service.only_keeps_old_replicas();
             if !has_failed || found.service.deleting_since.is_some() || self.services.contains_key(key) {
                 continue;
             }

@@ -1,6 +1,6 @@
 //! Waits for the end of rollouts and deletions.
 //!
-//! [`follow`] watches the services of several targets. [`client::wait`] judges each status, and the [`Driver`] shows the
+//! [`follow`] watches the services of several targets. [`client::wait`] words each status, and the [`Driver`] shows the
 //! verdicts. The output of jobs and of `preDeploy` commands is printed before the result ([`runs`]). Finally, the routes
 //! of the deployed services have to work ([`routes`]). [`release`] adds the leader's verdict about a whole release.
 
@@ -21,7 +21,7 @@ use client::{
     Client,
     query::StatusQuery,
     status::ClusterStatus,
-    wait::{Outcome, Verdict, releases::Released, rollouts, runs::complete},
+    wait::{Doubt, Outcome, Verdict, releases::Released, rollouts, runs::complete},
     watch::StatusWatch,
 };
 use model::{ServiceKey, WaitingOn};
@@ -116,6 +116,8 @@ pub async fn follow(
     let mut watch =
         StatusWatch::after_change(client, &StatusQuery { releases_from: released.number, ..query });
     let mut open: BTreeMap<_, _> = targets.into_iter().map(|it| (it.service().to_string(), it)).collect();
+    // Their crashes count until their release ends.
+    let mut finished = Vec::new();
     let mut follower = Follower { released, ..Follower::default() };
     while driver.next_round() {
         let news = async {
@@ -128,7 +130,10 @@ pub async fn follow(
         line.inspect(|line| driver.progress.note(line));
         if let Some(answer) = answer.transpose()? {
             follower.outputs.update(client, open.values(), &answer);
-            follower.exits.report(client, open.values(), &answer, &mut driver.progress).await;
+            follower
+                .exits
+                .report(client, open.values().chain(&finished), &answer, &mut driver.progress)
+                .await;
             let deployed = open.values().filter(|target| !matches!(target, WaitTarget::Gone { .. }));
             deployed
                 .filter_map(|it| answer.service(it.service()))
@@ -136,7 +141,13 @@ pub async fn follow(
             follower.last = Some(answer);
         }
         follower.checks.report_due(client, &mut driver.progress).await;
-        open.retain(|_, target| follower.update(target, driver).is_none());
+        open.retain(|_, target| {
+            let outcome = follower.update(target, driver);
+            if outcome == Some(Outcome::Done) && follower.released.number.is_some() {
+                finished.push(target.clone());
+            }
+            outcome.is_none()
+        });
     }
     drop(watch);
     let Follower { last: Some(answer), checks, exits, outputs, results, released, .. } = follower else {
@@ -208,21 +219,25 @@ impl Follower {
     fn verdict(&self, target: &WaitTarget) -> Option<Verdict> {
         let answer = self.last.as_ref()?;
         let (found, began) = (answer.service(target.service()), runs::command_start(answer));
+        let doubt = found.and_then(|found| rollouts::doubt(found, began));
         let verdict = match (rollouts::evaluate(target, found, &answer.nodes), found) {
             (verdict, None) => verdict,
-            (Verdict::Open(step, doubt), Some(found)) => {
-                Verdict::Open(step, doubt.or_else(|| rollouts::slow_upgrade(found, began..=answer.now)))
+            (Verdict::Open(step, own), Some(_)) => {
+                Verdict::Open(step, own.or(doubt.filter(|it| !it.patience.is_zero())))
             }
             (Verdict::Ended(..), Some(found)) if self.outputs.is_behind(found) => return None,
-            (Verdict::Ended(outcome, text), Some(found)) => {
-                let of_hook = rollouts::failed_hook(found, began).filter(|_| outcome == Outcome::Done);
-                of_hook
-                    .unwrap_or_else(|| Verdict::Ended(outcome, complete(target, found, began, outcome, text)))
-            }
+            (Verdict::Ended(outcome, text), Some(found)) => match doubt {
+                Some(Doubt { patience: Duration::ZERO, outcome: of_hook, text })
+                    if outcome == Outcome::Done =>
+                {
+                    Verdict::Ended(of_hook, text)
+                }
+                Some(_) | None => Verdict::Ended(outcome, complete(target, found, began, outcome, text)),
+            },
         };
         let blocked = found.and_then(|found| rollouts::failed_dependency(found, &self.results));
-        Some(match self.released.judge(target.service(), verdict, answer) {
-            Verdict::Open(step, doubt) => Verdict::Open(step, blocked.or(doubt)),
+        Some(match self.released.complete(target.service(), verdict, answer) {
+            open @ Verdict::Open(..) => blocked.unwrap_or(open),
             ended => ended,
         })
     }

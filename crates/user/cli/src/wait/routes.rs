@@ -11,7 +11,6 @@ use client::{
     text::{lines, one_line},
     wait::{
         Outcome, Step, Verdict,
-        rollouts::only_keeps_old_replicas,
         routes::{PATIENCE, evaluate, is_unreachable},
     },
 };
@@ -79,7 +78,7 @@ fn switched_at(service: &Service) -> Option<Timestamp> {
     if let RolloutPhase::Completed { at } = service.rollout.phase {
         return Some(at);
     }
-    let (_, progress) = service.stage().filter(|_| only_keeps_old_replicas(service))?;
+    let (_, progress) = service.stage().filter(|_| service.only_keeps_old_replicas())?;
     progress.since
 }
 

@@ -1,11 +1,12 @@
 //! Reports the leader's verdict about a release and its services.
 //!
-//! The client's own verdicts (`rollouts`) only add progress and advice to it. They decide for changes that are no release.
+//! A failure that the release has recorded comes first. Until the release ends, no doubt ends a wait.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use model::{
-    FailureKind, Release, ReleaseChange, ReleaseState, ReleasedService, RolloutPhase, ServiceKey, WaitingOn,
+    FailureKind, Release, ReleaseChange, ReleaseFailure, ReleaseState, ReleasedService, RolloutPhase,
+    ServiceKey, WaitingOn,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, rollouts};
@@ -36,12 +37,18 @@ impl Released {
         self.stored(answer).filter(|it| it.options.atomic.is_some() && !goes_on(it))
     }
 
-    /// Corrects the client's own verdict about one service. A text is empty if the release's result says it all.
-    pub fn judge(&self, key: &ServiceKey, own: Verdict, answer: &ClusterStatus) -> Verdict {
+    /// Returns the failure of a service that the release has recorded.
+    pub fn failure<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ReleaseFailure> {
+        self.stored(answer)?.service(key)?.failure.as_ref()
+    }
+
+    /// Adds the state of the release to that of one service. A text is empty if the release's result says it all.
+    pub fn complete(&self, key: &ServiceKey, own: Verdict, answer: &ClusterStatus) -> Verdict {
         let (stored, is_abandoned) = (self.stored(answer), self.abandoned(answer).is_some());
         // The proxies say more about a route, as long as it exists.
-        let failure = stored.and_then(|release| release.service(key)?.failure.as_ref());
-        if let Some(failure) = failure.filter(|it| is_abandoned || it.kind != FailureKind::Route) {
+        if let Some(failure) =
+            self.failure(key, answer).filter(|it| is_abandoned || it.kind != FailureKind::Route)
+        {
             return match own {
                 // Its own text has more advice.
                 Verdict::Ended(outcome, text) | Verdict::Open(_, Some(Doubt { outcome, text, .. }))
@@ -81,13 +88,8 @@ impl Released {
     /// Returns a service that lacks replicas, and still serves as much as the release needs.
     fn degraded<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ServiceView> {
         let found = answer.service(key).filter(|_| self.number.is_some() || self.unchanged.contains(key))?;
-        let mut seen =
-            found.replicas.iter().filter(|view| !view.is_node_down).flat_map(|view| &view.observed);
-        let has_primary =
-            found.service.spec.template.main.health.primary.is_none() || seen.any(|it| it.is_primary);
         let is_completed = matches!(found.service.rollout.phase, RolloutPhase::Completed { .. });
-        (is_completed && found.available > 0 && has_primary && rollouts::lacks_replicas(found))
-            .then_some(found)
+        (is_completed && found.judgement.as_ref()?.serves && rollouts::lacks_replicas(found)).then_some(found)
     }
 
     /// Returns a warning for each service that has lost redundancy.

@@ -1,16 +1,16 @@
-//! Decides from the status of a service whether a wait continues or has a result.
+//! Shows the leader's judgement of a service: adds progress and advice, and awaits the replicas that still start or stop.
 //!
-//! Pure: the decision depends only on the given status. Start at [`evaluate`].
+//! Pure: the result depends only on the given status. Start at [`evaluate`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
     time::Duration,
 };
 
 use model::{
-    Desired, Mode, NodeReadiness, OnFailure, PauseCause, RevisionNumber, RevisionStatus, RolloutPhase,
-    RunResult, Service, ServiceKey, Slot, Strategy, Timestamp, Unplaceable, WaitingOn,
+    Mode, RevisionNumber, RevisionStatus, RolloutPhase, RunResult, Service, ServiceKey, Timestamp,
+    Unplaceable, WaitingOn,
+    verdict::{self, Failure, Reason},
 };
 
 use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
@@ -20,20 +20,8 @@ use crate::{
     text::{count, lines},
 };
 
-/// How long to wait for a replica that no node can run. Other replicas may free resources in the meantime.
-const UNPLACEABLE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long to wait for such a replica while nodes are unreachable. After the failure of the leader's host, agents need
-/// some seconds to find the next leader.
-const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a restore, replicas get no node until their dependencies have started, and the earlier members have stopped.
 const TURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-/// How long to wait for the cluster to end a rollout whose dependency has failed, which gives the more exact result.
-const FAILED_DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long to wait after a missed deadline. The cluster ends the rollout of a program that keeps exiting meanwhile.
-const SLOW_UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the replicas of a paused rollout, which replaces none that fail.
 const PAUSED_TIMEOUT: Duration = Duration::from_secs(3 * 60);
@@ -67,7 +55,10 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
                     found.revision(*revision).map(|it| &it.status)
                 {
                     let text = match rollout.to < *revision {
-                        true => rolled_back(*revision, reason, rollout.to),
+                        true => format!(
+                            "revision {revision} failed: {reason}; rolled back to revision {}",
+                            rollout.to
+                        ),
                         false => format!("revision {revision} failed: {reason}"),
                     };
                     return Verdict::Ended(Outcome::RolledBack, text);
@@ -88,7 +79,7 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             match rollout_result(found) {
                 Some((code, text)) if service.spec.is_job() => Verdict::Ended(code, text),
                 // The previous replicas stay on purpose.
-                Some((Outcome::Done, text)) if only_keeps_old_replicas(service) => {
+                Some((Outcome::Done, text)) if service.only_keeps_old_replicas() => {
                     match found.available < found.wanted {
                         true => open(found),
                         false => Verdict::Ended(Outcome::Done, text),
@@ -105,13 +96,42 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
     }
 }
 
-/// Returns the result of a completed rollout in which a hook has failed. Programs with data are not rolled back for that.
-pub fn failed_hook(found: &ServiceView, began: Timestamp) -> Option<Verdict> {
-    let failure = found.hook_failure().filter(|_| found.service.rollout.started_at >= began)?;
-    Some(Verdict::Ended(
-        Outcome::FailedAndPaused,
-        format!("runs revision {}, but in {failure}", found.service.revision),
-    ))
+/// Returns the leader's doubt about a service, unless it has arisen before the command `began`.
+pub fn doubt(found: &ServiceView, began: Timestamp) -> Option<Doubt> {
+    let doubt =
+        found.judgement.as_ref()?.doubt.as_ref().filter(|it| it.arose_at.is_none_or(|at| at >= began))?;
+    let (outcome, text) = advised(found, &doubt.failure);
+    Some(Doubt { patience: Duration::from_millis(doubt.patience.0), outcome, text })
+}
+
+/// Adds the next step to a failure.
+fn advised(found: &ServiceView, Failure { reason, text }: &Failure) -> (Outcome, String) {
+    let key = &found.service.key;
+    let advice = match reason {
+        Reason::Run => "; apply it again to retry".to_owned(),
+        Reason::UnknownRun => {
+            format!("; check whether it has done its work, and `wharf job run {key}` repeats it")
+        }
+        Reason::Upgrade => format!(
+            "; the rollout continues when it is ready. `wharf rollout status {key} --wait` waits for that, and another \
+             deploy replaces it"
+        ),
+        Reason::NoNode => placements(found).next().map(conversion_advice).unwrap_or_default(),
+        Reason::RolledBack
+        | Reason::Paused
+        | Reason::Hook
+        | Reason::Crashes
+        | Reason::Late
+        | Reason::Route => String::new(),
+    };
+    (reason.kind().into(), format!("{text}{advice}"))
+}
+
+fn placements(found: &ServiceView) -> impl Iterator<Item = &Unplaceable> {
+    found.waiting_on.iter().filter_map(|waiting| match &waiting.on {
+        WaitingOn::Placement { reason, .. } => Some(reason),
+        _ => None,
+    })
 }
 
 /// Returns a success for a first deploy whose programs all run and have never exited, but are not all ready.
@@ -138,9 +158,8 @@ fn first_start(found: &ServiceView, revision: RevisionNumber) -> Option<Doubt> {
 fn evaluate_availability(found: &ServiceView) -> Verdict {
     let Service { key, revision, rollout, .. } = &found.service;
     if lacks_replicas(found) {
-        let has_turn_later = found.waiting_on.iter().any(|waiting| {
-            matches!(&waiting.on, WaitingOn::Placement { reason, .. } if reason.data_wait() == Some(model::DataWait::Turn))
-        });
+        let has_turn_later =
+            placements(found).any(|reason| reason.data_wait() == Some(model::DataWait::Turn));
         return match (open(found), &rollout.phase) {
             (Verdict::Open(step, Some(doubt)), _) if has_turn_later => {
                 Verdict::Open(step, Some(Doubt { patience: TURN_TIMEOUT, ..doubt }))
@@ -177,11 +196,9 @@ fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> 
             format!("has revision {}, and is {halt}", found.service.revision),
         );
     }
-    if found.service.spec.mode == Mode::Global && found.wanted == 0 {
-        return Verdict::Open(current_step(found), Some(unplaceable(&without_nodes(found, nodes))));
-    }
     // Replicas may be restarting, for example after a reboot of their host.
-    if lacks_replicas(found) || !leftovers::outdated(found, nodes).is_empty() {
+    let has_no_node = found.service.spec.mode == Mode::Global && found.wanted == 0;
+    if has_no_node || lacks_replicas(found) || !leftovers::outdated(found, nodes).is_empty() {
         return open(found);
     }
     match leftovers::surplus(found, nodes).len() {
@@ -189,21 +206,6 @@ fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> 
         _ if found.service.spec.mode == Mode::Global => open(found),
         left => stopping(found, left),
     }
-}
-
-/// Explains why a global service wants no replica. Its rollout completes at once then, although nothing runs.
-fn without_nodes(found: &ServiceView, nodes: &[NodeView]) -> Unplaceable {
-    let mut reason = Unplaceable { nodes: nodes.len() as u32, ..Unplaceable::default() };
-    for node in nodes {
-        let counter = match found.service.spec.placement.lacking(&node.labels) {
-            Some((key, value)) => reason.lacking.entry(format!("{key}={value}")).or_default(),
-            None if !node.node.scheduling.is_open() => &mut reason.cordoned,
-            None if node.readiness != NodeReadiness::Ready => &mut reason.not_ready,
-            None => reason.excluded.entry("`reserved`, `with` or `apartFrom`".to_owned()).or_default(),
-        };
-        *counter += 1;
-    }
-    reason
 }
 
 /// A service that exists and is not being deleted was applied again.
@@ -219,33 +221,9 @@ fn stopping(found: &ServiceView, left: usize) -> Verdict {
     Verdict::Open(Step { headline, detail: first_waiting(&found.waiting_on) }, None)
 }
 
+/// Only the caller knows whether the doubts with a time concern its command.
 pub(super) fn open(found: &ServiceView) -> Verdict {
-    let doubt = found.waiting_on.iter().find_map(|waiting| {
-        let WaitingOn::Placement { slot, reason } = &waiting.on else { return None };
-        let mut doubt = unplaceable(reason);
-        doubt.text +=
-            reason.advice_to_stop_first().filter(|_| could_stop_first(found, *slot)).unwrap_or_default();
-        Some(doubt)
-    });
-    // The slots of a run can wait for the room that its other slots use.
-    let advances =
-        found.service.spec.is_job() && found.attempts.iter().any(|view| view.replica.node.is_some());
-    Verdict::Open(current_step(found), doubt.filter(|_| !advances))
-}
-
-/// Whether an update keeps the old replica of a slot running only because its order is start-first.
-fn could_stop_first(found: &ServiceView, slot: Slot) -> bool {
-    let mut of_slot = found.replicas.iter().map(|it| &it.replica).filter(|it| it.slot == slot);
-    found.service.spec.update.strategy == Strategy::Rolling
-        && !found.stops_first
-        && of_slot.any(|it| it.desired == Desired::Running && it.revision != found.service.revision)
-}
-
-/// Returns the doubt about a replica that no node can run.
-pub fn unplaceable(reason: &Unplaceable) -> Doubt {
-    let patience = if reason.may_pass() { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
-    let text = format!("cannot be scheduled: {reason}{}", conversion_advice(reason));
-    Doubt { patience, outcome: Outcome::Unplaceable, text }
+    Verdict::Open(current_step(found), doubt(found, Timestamp(u64::MAX)))
 }
 
 /// Continues the advice to move a volume away from a cordoned node, which is refused for a folder of the host. A converted
@@ -259,24 +237,18 @@ pub(super) fn conversion_advice(reason: &Unplaceable) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the doubt about a service that waits for another one, if that has failed according to `results`.
-pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Outcome>) -> Option<Doubt> {
+/// Returns the result of a service that waits for another one, whose own wait has ended although its rollout goes on.
+pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Outcome>) -> Option<Verdict> {
     found.waiting_on.iter().find_map(|waiting| {
         let WaitingOn::Dependency { service } = &waiting.on else { return None };
         let key = ServiceKey { name: service.clone(), ..found.service.key.clone() };
-        let outcome = *results.get(&key)?;
-        let patience = match outcome {
-            // For the cluster, these rollouts are still in progress.
-            Outcome::Unplaceable => Duration::ZERO,
-            Outcome::DeadlinePassed => FAILED_DEPENDENCY_TIMEOUT,
-            Outcome::RolledBack | Outcome::FailedAndPaused => FAILED_DEPENDENCY_TIMEOUT,
-            _ => return None,
-        };
+        let outcome =
+            results.get(&key).filter(|it| matches!(it, Outcome::Unplaceable | Outcome::DeadlinePassed))?;
         let text = match stage_state(&found.waiting_on).filter(|_| found.service.stage().is_none()) {
             Some(_) => format!("keeps its old replicas until {key} works"),
             None => format!("cannot start before {key}, which it depends on"),
         };
-        Some(Doubt { patience, outcome, text })
+        Some(Verdict::Ended(*outcome, text))
     })
 }
 
@@ -292,96 +264,34 @@ pub fn may_fail(target: &WaitTarget, outcome: Outcome, answer: &ClusterStatus) -
         && dependents.all(|other| other.spec.depends_on_optional.contains(&key.name))
 }
 
-/// Returns the doubt about a replica that has missed its deadline during the wait, and for which the rollout waits because
-/// of `awaitUpgrades`. A wait that begins later continues, so that users can wait for the end of a long upgrade.
-pub fn slow_upgrade(found: &ServiceView, wait: RangeInclusive<Timestamp>) -> Option<Doubt> {
-    let (update, phase) = (&found.service.spec.update, &found.service.rollout.phase);
-    let is_overdue = |waiting: &&Waiting| matches!(&waiting.on, WaitingOn::Readiness { deadline, .. } if wait.contains(deadline));
-    let waits = update.await_upgrades
-        && update.on_failure != OnFailure::Continue
-        && *phase == RolloutPhase::Progressing;
-    let overdue = found.waiting_on.iter().find(is_overdue).filter(|_| waits)?;
-    let key = &found.service.key;
-    let text = format!(
-        "is late: {}; the rollout continues when it is ready. `wharf rollout status {key} --wait` waits for that, and \
-         another deploy replaces it",
-        overdue.text
-    );
-    Some(Doubt { patience: SLOW_UPGRADE_TIMEOUT, outcome: Outcome::DeadlinePassed, text })
-}
-
 /// Returns the result and a description of the last rollout; `None` while it is in progress.
 pub fn rollout_result(found: &ServiceView) -> Option<(Outcome, String)> {
-    if found.service.spec.is_job() {
-        return job_result(found);
-    }
-    let (service, rollout) = (&found.service, &found.service.rollout);
-    match &rollout.phase {
-        RolloutPhase::Progressing if service.awaits_promotion() => {
+    let (service, revision) = (&found.service, found.service.rollout.to);
+    let key = &service.key;
+    Some(match &found.judgement.as_ref()?.verdict {
+        verdict::Verdict::Open => return None,
+        verdict::Verdict::Failed(failure) => advised(found, failure),
+        verdict::Verdict::AwaitsPromotion => {
             let state = stage_state(&found.waiting_on).map(|waiting| waiting.text.clone());
-            let state = state.unwrap_or_else(|| display::promotion_commands(&service.key));
-            Some((Outcome::AwaitsPromotion, format!("awaits promotion: {state}")))
+            let state = state.unwrap_or_else(|| display::promotion_commands(key));
+            (Outcome::AwaitsPromotion, format!("awaits promotion: {state}"))
         }
-        RolloutPhase::Progressing if only_keeps_old_replicas(service) => {
-            let (runs, key) = (runs_revision(found, rollout.to), &service.key);
-            Some((
+        verdict::Verdict::Done if service.spec.is_job() => {
+            let mut runs = crate::runs::of_job(service).filter(|_| service.spec.rollout_cause().is_some());
+            match runs.find(|run| run.revision == revision && run.result() == Some(RunResult::Succeeded)) {
+                Some(run) => (Outcome::Done, format!("succeeded in run {}", run.number)),
+                None => (Outcome::Done, format!("is stored as revision {revision}")),
+            }
+        }
+        verdict::Verdict::Done if service.only_keeps_old_replicas() => {
+            let runs = runs_revision(found, revision);
+            (
                 Outcome::Done,
                 format!("has switched, keeps its old replicas for `wharf rollout abort {key}`, and {runs}"),
-            ))
+            )
         }
-        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
-        RolloutPhase::Completed { .. } => Some((Outcome::Done, runs_revision(found, rollout.to))),
-        RolloutPhase::RolledBack { back_to, reason, .. } => {
-            Some((Outcome::RolledBack, rolled_back(rollout.to, reason, *back_to)))
-        }
-        RolloutPhase::Paused { cause: PauseCause::User, .. } => Some((
-            Outcome::FailedAndPaused,
-            format!("was paused by a user on its way to revision {}", rollout.to),
-        )),
-        RolloutPhase::Paused { reason, .. } => {
-            let text = format!("revision {} failed and the rollout is paused: {reason}", rollout.to);
-            Some((Outcome::FailedAndPaused, text))
-        }
-    }
-}
-
-fn rolled_back(failed: RevisionNumber, reason: &str, back_to: RevisionNumber) -> String {
-    format!("revision {failed} failed: {reason}; rolled back to revision {back_to}")
-}
-
-/// Whether a blue-green rollout sends all traffic to the new revision, and only keeps the previous replicas.
-pub fn only_keeps_old_replicas(service: &Service) -> bool {
-    matches!(service.spec.update.strategy, Strategy::BlueGreen(_))
-        && service.rollout.phase == RolloutPhase::Progressing
-        && service.stage().is_some_and(|(_, progress)| progress.traffic == 100)
-}
-
-/// A job that does not run for each change is done once it is stored.
-fn job_result(found: &ServiceView) -> Option<(Outcome, String)> {
-    let (job, revision) = (&found.service, found.service.rollout.to);
-    let stored = || (Outcome::Done, format!("is stored as revision {revision}"));
-    if job.spec.rollout_cause().is_none() {
-        return Some(stored());
-    }
-    match &job.rollout.phase {
-        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
-        RolloutPhase::Completed { .. } => {
-            let mut successes =
-                crate::runs::of_job(job).filter(|run| run.result() == Some(RunResult::Succeeded));
-            let run = successes.find(|run| run.revision == revision);
-            Some(run.map_or_else(stored, |run| (Outcome::Done, format!("succeeded in run {}", run.number))))
-        }
-        RolloutPhase::Paused { reason, .. } if job.awaits_unknown_run() => Some((
-            Outcome::FailedAndPaused,
-            format!(
-                "did not succeed: {reason}; check whether it has done its work, and `wharf job run {}` repeats it",
-                job.key
-            ),
-        )),
-        RolloutPhase::Paused { reason, .. } | RolloutPhase::RolledBack { reason, .. } => {
-            Some((Outcome::FailedAndPaused, format!("did not succeed: {reason}; apply it again to retry")))
-        }
-    }
+        verdict::Verdict::Done => (Outcome::Done, runs_revision(found, revision)),
+    })
 }
 
 fn runs_revision(found: &ServiceView, revision: RevisionNumber) -> String {

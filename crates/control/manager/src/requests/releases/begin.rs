@@ -8,7 +8,6 @@ use model::{
 };
 use store::{Outcome, State};
 
-use super::verdict::{Needs, Verdict};
 use crate::{Applied, AppliedService, Codec, Manager, Reply, RequestError, requests::Change};
 
 pub(crate) enum Beginning {
@@ -130,7 +129,7 @@ impl<C: Codec> Manager<C> {
             Outcome::Changed { .. } => ReleaseChange::Changed,
             Outcome::Unchanged { .. }
                 if has_failed_route(self.proposed_state(), &service.key, service.revision)
-                    || !matches!(self.rollout_verdict(service, Needs::Primary, now), Verdict::Done) =>
+                    || !self.judge(now).works(service) =>
             {
                 ReleaseChange::AlreadyDown
             }

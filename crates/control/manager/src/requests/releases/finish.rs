@@ -4,26 +4,19 @@
 //! new image has started on its data: its own rollback may still clear the way, so the release awaits its result. All other
 //! rollouts are paused meanwhile, and stay so if the release cannot be taken back.
 
-use std::collections::BTreeMap;
-
 use model::{
-    FailureKind, Millis, ObjectKey, PauseCause, Release, ReleaseState, ReleasedService, RolloutPhase,
-    Service, ServiceKey, Timestamp, listing::first_few,
+    Millis, ObjectKey, PauseCause, Release, ReleaseState, ReleasedService, RolloutPhase, Timestamp,
+    listing::first_few,
 };
+use orchestrator::{Judge, Standing};
 use store::{Command, State, Step, VolumeChange};
 
-use super::{
-    data::created_volumes,
-    verdict::{Needs, Verdict, failure},
-};
+use super::data::created_volumes;
 use crate::{
     Codec, Manager, RequestError,
     log::proposals::Origin,
     requests::{Change, applies::handovers, progress},
 };
-
-/// Since when each service of a release has been [`Verdict::Doubtful`].
-pub(crate) type Doubts = BTreeMap<(u64, ServiceKey), Timestamp>;
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn advance_releases(&mut self, now: Timestamp) {
@@ -37,10 +30,11 @@ impl<C: Codec> Manager<C> {
                 continue;
             }
             if release.state != ReleaseState::Failing {
-                let verdicts = self.verdicts(&release, &earlier, now);
+                let (standings, doubts) = self.judge(now).release(&release, &earlier, self.clock.wall());
+                self.leader.doubts.extend(doubts);
                 let commands = match release.state {
-                    ReleaseState::TakingBack => self.end_return(&release, verdicts, now),
-                    _ => self.advance(&release, verdicts, now),
+                    ReleaseState::TakingBack => self.end_return(&release, standings, now),
+                    _ => self.advance(&release, standings, now),
                 };
                 self.propose_for(&release, commands);
             }
@@ -57,58 +51,26 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// Returns the verdict about each service. Doubts are open until they have lasted, and nothing is open after the timeout.
-    fn verdicts(&mut self, release: &Release, earlier: &Doubts, now: Timestamp) -> Vec<Verdict> {
-        let is_late = release.deadline().is_some_and(|deadline| deadline <= now);
-        let mut all = Vec::new();
-        for part in &release.services {
-            let verdict = match release.state {
-                ReleaseState::TakingBack => self.return_verdict(release, part, now),
-                _ => self.verdict(release, part, now),
-            };
-            all.push(match verdict {
-                // The pause can last for days. Later faults of the other services are problems, as after a success.
-                Verdict::Doubtful(..) if release.state == ReleaseState::AwaitsPromotion => Verdict::Open,
-                Verdict::Doubtful(failure, patience) => {
-                    let key = (release.number, part.key.clone());
-                    let since = earlier.get(&key).copied().unwrap_or(now);
-                    self.leader.doubts.insert(key, since);
-                    if is_late || now.since(since) >= patience {
-                        Verdict::Failed(failure)
-                    } else {
-                        Verdict::Open
-                    }
-                }
-                Verdict::Follows(first) if release.service(&first).is_none() && !is_late => Verdict::Open,
-                Verdict::Open | Verdict::Follows(_) if is_late => {
-                    let waiting = self.leader.waiting_on.get(&part.key).and_then(|all| all.first());
-                    let step = waiting.map(|it| format!(": {it}")).unwrap_or_default();
-                    Verdict::Failed(failure(
-                        FailureKind::Late,
-                        format!("was not finished within the timeout{step}"),
-                    ))
-                }
-                verdict => verdict,
-            });
-        }
-        all
+    pub(super) fn judge(&self, now: Timestamp) -> Judge<'_> {
+        let (state, waiting_on) = (self.proposed_state(), &self.leader.waiting_on);
+        Judge { state, observed: &self.observed, waiting_on, now }
     }
 
     /// Returns the next commands for a release whose rollouts run or await a promotion.
-    fn advance(&self, release: &Release, verdicts: Vec<Verdict>, now: Timestamp) -> Vec<Command> {
-        let any = |is_meant: fn(&Verdict) -> bool| verdicts.iter().any(is_meant);
+    fn advance(&self, release: &Release, standings: Vec<Standing>, now: Timestamp) -> Vec<Command> {
+        let any = |is_meant: fn(&Standing) -> bool| standings.iter().any(is_meant);
         let enter = |release: &Release, state| vec![Command::PutRelease(release.with_state(state, now))];
-        if any(|it| matches!(it, Verdict::Superseded)) {
+        if any(|it| matches!(it, Standing::Superseded)) {
             return enter(release, ReleaseState::Superseded);
         }
-        let judged = with_failures(release, &verdicts);
+        let judged = with_failures(release, &standings);
         if judged.has_to_return() {
             let is_open = |key| {
                 judged
                     .services
                     .iter()
-                    .zip(&verdicts)
-                    .any(|(it, verdict)| it.key == key && matches!(verdict, Verdict::Open))
+                    .zip(&standings)
+                    .any(|(it, standing)| it.key == key && matches!(standing, Standing::Open))
             };
             let mut own = self.own_changes(release).into_iter();
             if !own.any(|(service, record)| {
@@ -121,9 +83,9 @@ impl<C: Codec> Manager<C> {
             return self.pauses(release, now).into_iter().chain(record).collect();
         }
         let (has_failed, is_staged) =
-            (judged.failures().next().is_some(), any(|it| matches!(it, Verdict::AwaitsPromotion)));
-        let waits = any(|it| matches!(it, Verdict::Open))
-            || any(|it| matches!(it, Verdict::Follows(_))) && !has_failed && !is_staged;
+            (judged.failures().next().is_some(), any(|it| matches!(it, Standing::AwaitsPromotion)));
+        let waits = any(|it| matches!(it, Standing::Open))
+            || any(|it| matches!(it, Standing::Follows(_))) && !has_failed && !is_staged;
         match release.state {
             ReleaseState::AwaitsPromotion if is_staged => Vec::new(),
             ReleaseState::AwaitsPromotion => enter(release, ReleaseState::Running),
@@ -179,22 +141,6 @@ impl<C: Codec> Manager<C> {
         own.into_iter().map(|(service, _)| progress(service, vec![pause()], now)).collect()
     }
 
-    /// Judges the way back of a service. A later release answers for those that it has changed.
-    fn return_verdict(&self, release: &Release, part: &ReleasedService, now: Timestamp) -> Verdict {
-        match self.proposed_state().service(&part.key).filter(|_| part.is_changed()) {
-            Some(service) if service.deleting_since.is_some() => Verdict::Open,
-            Some(service)
-                if service.revision == part.revision && stays_as_script(self.proposed_state(), service) =>
-            {
-                Verdict::Done
-            }
-            Some(service) if service.last_release.as_ref().is_some_and(|it| it.number <= release.number) => {
-                self.rollout_verdict(service, Needs::Primary, now)
-            }
-            Some(_) | None => Verdict::Done,
-        }
-    }
-
     fn take_back(&self, release: &Release, now: Timestamp) -> Vec<Command> {
         let change = self.take_back_change(now, release).and_then(|change| self.admitted(change));
         let (mut commands, state, remark) = match change {
@@ -214,15 +160,15 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the commands that end a release once its services are back.
-    fn end_return(&self, release: &Release, verdicts: Vec<Verdict>, now: Timestamp) -> Vec<Command> {
-        let failed = release.services.iter().zip(&verdicts).find_map(|(part, verdict)| match verdict {
-            Verdict::Failed(failure) => Some(format!("on the way back, {} {}", part.key, failure.reason)),
+    fn end_return(&self, release: &Release, standings: Vec<Standing>, now: Timestamp) -> Vec<Command> {
+        let failed = release.services.iter().zip(&standings).find_map(|(part, standing)| match standing {
+            Standing::Failed(failure) => Some(format!("on the way back, {} {}", part.key, failure.text)),
             _ => None,
         });
-        let waits = |it: &Verdict| {
-            matches!(it, Verdict::Open) || matches!(it, Verdict::Follows(_)) && failed.is_none()
+        let waits = |it: &Standing| {
+            matches!(it, Standing::Open) || matches!(it, Standing::Follows(_)) && failed.is_none()
         };
-        if verdicts.iter().any(waits) {
+        if standings.iter().any(waits) {
             return Vec::new();
         }
         if let remark @ Some(_) = release.remark.clone().or(failed) {
@@ -252,32 +198,27 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-/// Returns a release with the failures among its verdicts. One that is decided keeps its first cause.
-fn with_failures(release: &Release, verdicts: &[Verdict]) -> Release {
+/// Returns a release with the failures among its standings. One that is decided keeps its first cause.
+fn with_failures(release: &Release, standings: &[Standing]) -> Release {
     let mut next = release.clone();
-    for (part, verdict) in next.services.iter_mut().zip(verdicts).filter(|_| !release.has_to_return()) {
+    for (part, standing) in next.services.iter_mut().zip(standings).filter(|_| !release.has_to_return()) {
         let counts = part.is_changed() || release.state != ReleaseState::AwaitsPromotion;
-        part.failure = match verdict {
-            Verdict::Failed(found) if counts => Some(
-                part.failure.take().filter(|known| known.kind == found.kind).unwrap_or_else(|| found.clone()),
-            ),
+        part.failure = match standing {
+            Standing::Failed(found) if counts => {
+                let known = part.failure.take().filter(|known| known.kind == found.reason.kind());
+                Some(known.unwrap_or_else(|| found.into()))
+            }
             _ => None,
         };
     }
     next
 }
 
-/// Whether the undo of its last release leaves a service as it is. That needs no person.
-fn stays_as_script(state: &State, service: &Service) -> bool {
-    let earlier = service.last_release.as_ref().and_then(|it| state.revision(&service.key, it.from?));
-    earlier.is_some_and(|earlier| service.stays_as_script(earlier))
-}
-
 /// Names the changes of a release that remain in the state `after` its undo. Values that nothing uses need no person.
 fn remainder(release: &Release, undo: &Change, after: &State) -> Option<String> {
     let is_applied = |part: &&ReleasedService| {
         after.service(&part.key).is_some_and(|it| {
-            it.generation >= part.generation && it.deleting_since.is_none() && !stays_as_script(after, it)
+            it.generation >= part.generation && it.deleting_since.is_none() && !after.stays_as_script(it)
         })
     };
     let services = release.changes().filter(is_applied).map(|part| ObjectKey::Service(part.key.clone()));

@@ -1,4 +1,4 @@
-//! Releases: [`begin`] stores one before its changes, [`verdict`] judges its services, and [`finish`] brings it to its
+//! Releases: [`begin`] stores one before its changes, [`orchestrator::Judge`] judges its services, and [`finish`] brings it to its
 //! end, with [`undo`] if an atomic one fails. [`data`] knows when volumes stand in the way of that, and [`values`] which
 //! configs and secrets return. [`by_hand`] adds all other changes to the history.
 //!
@@ -7,7 +7,6 @@
 
 mod begin;
 mod finish;
-mod verdict;
 
 mod undo;
 
@@ -18,5 +17,4 @@ mod values;
 pub(crate) use self::{
     begin::{Beginning, with_short_subject},
     by_hand::ByHand,
-    finish::Doubts,
 };

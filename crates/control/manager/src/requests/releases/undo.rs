@@ -9,13 +9,13 @@ use std::{
 };
 
 use model::{
-    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseState, ReleasedService,
-    ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp, UpdatePolicy,
-    listing::first_few,
+    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseFailure, ReleaseState,
+    ReleasedService, ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp,
+    UpdatePolicy, listing::first_few,
 };
 use store::{Apply, Command, Rejected};
 
-use super::{values::Return, verdict::failure};
+use super::values::Return;
 use crate::{Codec, DataError, Manager, RequestError, UndoOptions, requests::Change};
 
 /// The services that return, and the terms of that.
@@ -286,7 +286,8 @@ fn after_undo(entry: &Release, named: &ServiceKey, options: UndoOptions, at: Tim
     let state = if options.aborts { ReleaseState::TakingBack } else { ReleaseState::Undone };
     let mut next = Release { remark: None, ..entry.with_state(state, at) };
     if let Some(part) = next.services.iter_mut().find(|part| part.key == *named).filter(|_| options.aborts) {
-        part.failure.get_or_insert(failure(FailureKind::RolledBack, "was aborted by a user"));
+        let reason = "was aborted by a user".to_owned();
+        part.failure.get_or_insert(ReleaseFailure { kind: FailureKind::RolledBack, reason });
     }
     next
 }

@@ -290,6 +290,7 @@ fn service_status(
         stops_first: Some(view.stops_first(service)),
         lacks_responses: service.spec.routes.iter().any(|route| route.redirect.is_none())
             && !view.observed.responses().has_responses(service),
+        judgement: Some((&view.judge(now).service(service, counts)).into()),
         attempt_nodes: attempt_nodes(view, service).collect(),
     }
 }

@@ -201,6 +201,10 @@ async fn status(
         lookup::add_routes(client, &mut answer).await;
     }
     let found = query::require_service(client, &answer, &key).await?;
+    if found.judgement.is_none() {
+        return Err(Failure::new(format!("the leader gives no result for {key} that this program can read"))
+            .help("use the same version of client and servers: see `wharf version`"));
+    }
     eprint(&notices::text(&answer));
     // The last rollout of a release that was taken back is its way back, which succeeds.
     let releases = query::status(client, StatusQuery::named([&key]).only_releases()).await?;

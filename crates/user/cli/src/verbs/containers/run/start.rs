@@ -59,7 +59,8 @@ async fn follow(
             }
             Progress::Ended(reason) => return Err(failed(reason)),
             Progress::Unplaceable(reason) => {
-                let patience = client::wait::rollouts::unplaceable(&reason).patience;
+                let doubt = client::wait::rollouts::doubt(found, status.now);
+                let patience = doubt.map_or(START_TIMEOUT, |doubt| doubt.patience);
                 deadline = latest.min(*unplaceable_since.get_or_insert_with(Instant::now) + patience);
                 problem = Some(format!("no node can take it: {reason}"));
             }
