@@ -31,6 +31,7 @@ const PURE: &[&str] = &[
     "node/dns_resolver/src/core",
     "node/proxy/src/core",
     "shared/backoff/src",
+    "shared/database_files/src",
     "shared/image_name/src",
     "shared/manifest/src",
     "shared/model/src",

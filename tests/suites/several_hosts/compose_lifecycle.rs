@@ -151,7 +151,7 @@ volumes: {data: }"#,
 
     let failure = "postStart command 1 failed: exit code 1";
     shop.says("touch /srv/log/broken; wharf compose start", 1, &[failure]);
-    shop.says("V=3 wharf compose up -d --no-atomic", 4, &["runs revision 3", failure]);
+    shop.says("V=3 wharf compose up -d --no-atomic", 3, &["rolled back to revision 2", failure]);
     shop.ok("mv /srv/log/broken /srv/log/full");
     shop.says("wharf compose down -v", 1, &["preStop command 1 failed", "nothing was deleted"]);
     shop.wait_for("wharf compose ps --services; wharf compose volumes -q", "db\nshop/data");

@@ -47,7 +47,7 @@ use crate::{
     steps::{
         Draft, enforce,
         eviction::{self, clearing, moves},
-        late_writes, refusals, rollout, runs, shared_volumes,
+        refusals, rollout, runs, shared_volumes,
         slots::{delete, global, halts, scale, scripts, unhealthy},
         stages,
     },
@@ -86,9 +86,6 @@ pub fn reconcile(
     let clearing = clearing::plan(state, observed, service, now);
     if !clearing.steps.is_empty() {
         return clearing;
-    }
-    if let Some(held) = late_writes::hold(store::ReportedCopies { state, observed }, service) {
-        return held;
     }
     let mut facts = Facts::new(state, observed, service, now);
     let dependencies = others::dependencies(&facts);

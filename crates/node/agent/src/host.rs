@@ -28,6 +28,7 @@ pub(crate) mod puller;
 pub(crate) mod usage;
 pub(crate) mod volumes;
 
+pub(crate) use self::volumes::changes::{Compared, Occasion};
 use std::{
     collections::{BTreeSet, HashMap},
     net::Ipv4Addr,

@@ -77,6 +77,7 @@ impl Core {
                     replica.record.assignment.volumes.extend(assignment.volumes);
                     replica.record.assignment.skips_scripts = assignment.skips_scripts;
                     replica.record.assignment.keeps_files = assignment.keeps_files;
+                    replica.record.assignment.guarded_volumes = assignment.guarded_volumes;
                     replica.record.assignment.allows_socketcall = assignment.allows_socketcall;
                     replica.record.assignment.instruction = assignment.instruction;
                     replica.record.assignment.check_timing = assignment.check_timing;

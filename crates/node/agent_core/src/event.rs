@@ -42,8 +42,8 @@ pub enum Event {
     LimitHits { id: ContainerId, reached: LimitHits },
     /// The amount of data that a running container has written outside its mounts and volumes.
     StorageMeasured { id: ContainerId, written: Bytes },
-    /// See [`model::Observed::unchanged_volumes`].
-    VolumesCompared { replica: ReplicaId, unchanged: Vec<model::Name> },
+    /// See [`model::Observed::unchanged_volumes`]. A program such as Redis changes those in `until_stop` when it stops.
+    VolumesCompared { replica: ReplicaId, unchanged: Vec<model::Name>, until_stop: Vec<model::Name> },
     /// How others reach the replica of a running container over IPv6, with all ports that are open.
     Ipv6Observed { id: ContainerId, ipv6: ObservedIpv6 },
     /// The listening ports of a running container have changed.

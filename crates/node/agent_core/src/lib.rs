@@ -307,9 +307,9 @@ impl Core {
             Event::StorageMeasured { id, written } => {
                 self.with_container(&id, out, |r, index, _| r.measured(now, index, written))
             }
-            Event::VolumesCompared { replica, unchanged } => {
-                self.with_replica(replica, |r| r.unchanged_volumes = unchanged)
-            }
+            Event::VolumesCompared { replica, unchanged, until_stop } => self.with_replica(replica, |r| {
+                (r.unchanged_volumes, r.unchanged_until_stop) = (unchanged, until_stop)
+            }),
             // The containers of a replica share its ports, so the newest observation counts.
             Event::Ipv6Observed { id, ipv6 } => self.with_container(&id, out, |r, _, _| {
                 r.live.iter_mut().for_each(|live| live.ipv6 = Some(ipv6.clone()));

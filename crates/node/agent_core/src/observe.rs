@@ -45,6 +45,8 @@ impl Replica {
         let containers = (0..record.containers.len()).map(|index| self.container_observed(index));
         // The main container is the last one. The clients of a waking replica wait, so its ports are not closed.
         let main = self.live.last().filter(|_| record.sleep == model::Sleep::Awake);
+        let has_loaded = self.listens() || record.ready_since.is_some();
+        let unsaved = self.unchanged_until_stop.iter().filter(|_| !has_loaded);
         Observed {
             replica: record.assignment.replica,
             phase: record.phase,
@@ -62,7 +64,7 @@ impl Replica {
             closed_ports: main.map(|main| main.ports.closed.clone()).unwrap_or_default(),
             listens: self.has_port(),
             sleep: record.sleep,
-            unchanged_volumes: self.unchanged_volumes.clone(),
+            unchanged_volumes: self.unchanged_volumes.iter().chain(unsaved).cloned().collect(),
         }
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Replica {
     pub(super) is_frozen: Option<bool>,
     /// See [`model::Observed::unchanged_volumes`].
     pub(super) unchanged_volumes: Vec<model::Name>,
+    /// Further ones, unless the program has loaded their data, and so will save it.
+    pub(super) unchanged_until_stop: Vec<model::Name>,
     /// The run permission at the last step.
     pub(super) permission: RunPermission,
     /// The next time at which the permission can change without an event.
@@ -326,6 +328,7 @@ impl Replica {
             gauge: Gauge::default(),
             is_frozen: None,
             unchanged_volumes: Vec::new(),
+            unchanged_until_stop: Vec::new(),
             permission: RunPermission::Allowed,
             permission_changes_at: None,
             other_writer: None,

@@ -20,6 +20,7 @@ mod folder_copy;
 
 mod capture;
 mod copying;
+mod databases;
 mod local;
 mod source;
 
@@ -36,6 +37,7 @@ mod tree;
 pub use archive::{restore_archive, write_archive, write_archive_if_quiet};
 pub use capture::{Destination, MAX_FREEZE, Passes, capture};
 pub use copying::{Copying, PassReport, Progress, THREADS, in_parallel};
+pub use databases::{Comparison, DatabaseWatch, Databases};
 pub use error::Error;
 pub use folder_copy::{FolderCopy, has_content, mount_point_of};
 pub use local::{LocalVolume, SETTLING_TIME};

@@ -76,7 +76,7 @@ impl LocalVolume {
         self.selection.iter().flatten().map(|path| String::from_utf8_lossy(path).into_owned()).collect()
     }
 
-    fn has(&self, path: &[u8]) -> bool {
+    pub(crate) fn has(&self, path: &[u8]) -> bool {
         self.selection.as_ref().is_none_or(|selection| selection.contains(path))
     }
 
@@ -123,22 +123,6 @@ impl LocalVolume {
         let describe =
             |path: &Vec<u8>| self.tree.find(path)?.map_or(Ok(None), |it| self.describe(path, &it, NEVER));
         paths.iter().filter(|path| self.has(path)).filter_map(|path| describe(path).transpose()).collect()
-    }
-
-    /// Whether the content is known to be as it was at a time of the file system's clock. Owners and modes do not count.
-    /// A volume with more than `max_entries`, or one that cannot be read, counts as changed.
-    pub fn is_unchanged_since(&self, time: Time, max_entries: usize) -> bool {
-        let (is_unchanged, mut entries) = (std::cell::Cell::new(true), 0);
-        let skips = |path: &[u8], _: Peek<'_>| !is_unchanged.get() || !self.has(path);
-        let walked = self.tree.walk_except(&self.top, skips, |_, entry| {
-            let [modified, changed] = [entry.stat.stx_mtime, entry.stat.stx_ctime]
-                .map(|at| Time { seconds: at.tv_sec, nanoseconds: at.tv_nsec });
-            entries += 1;
-            // A folder gets a new time with each entry that comes or goes. Archives can have times in the future.
-            is_unchanged.set(entries <= max_entries && modified.min(changed) <= time && is_unchanged.get());
-            Ok(())
-        });
-        matches!(walked, Ok(None)) && is_unchanged.get()
     }
 
     pub(crate) fn tree(&self) -> &Tree {

@@ -140,10 +140,17 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
         )
         .field(
             "allowDowngrade",
-            "Volumes that an older image may use after a newer one, such as uploads, by their names or by their paths in \
-             the container. They do not keep a [release](../deploy/reference/releases.md#volumes) from being taken back.",
+            "Volumes whose databases an older image may use after a newer one, by their names or by their paths in the \
+             container. They never [prevent a rollback](../deploy/reference/deploys.md#databases).",
             List { item: TEXT, min: 0, max: 256 },
             lens!(rest.allow_downgrade),
+        )
+        .field(
+            "forbidDowngrade",
+            "Volumes in which a change of any file prevents a rollback, not only one of a known database. They are named \
+             as in `allowDowngrade`, and this list wins.",
+            List { item: TEXT, min: 0, max: 256 },
+            lens!(rest.forbid_downgrade),
         );
     Record::new(
         "Update",

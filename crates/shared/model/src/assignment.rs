@@ -28,6 +28,8 @@ pub struct Assignment {
     pub is_finishing: bool,
     /// Whether the service has [`crate::ContainerFiles::Keep`].
     pub keeps_files: bool,
+    /// The volumes in [`crate::UpdatePolicy::forbid_downgrade`].
+    pub guarded_volumes: Vec<Name>,
     /// Whether [`crate::ServiceSpec::socketcall`] is set, and the namespace may use it.
     pub allows_socketcall: bool,
     pub instruction: Instruction,

@@ -41,7 +41,8 @@ pub struct Observed {
     /// The last instruction that the node has carried out. A signal that has ended the program is reported as a stop.
     pub instruction: Instruction,
     pub hooks: ObservedHooks,
-    /// The writable volumes whose content is known to be as it was when the revision first started with them.
+    /// The writable volumes without a database, or whose databases are known to be as they were when the revision first
+    /// started with them, and to stay so at its stop.
     pub unchanged_volumes: Vec<Name>,
     /// Unless it is awake, the replica is ready without running containers.
     pub sleep: Sleep,

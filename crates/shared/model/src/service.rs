@@ -231,7 +231,7 @@ impl ServiceSpec {
             scale: _,
             sleep_after: _,
             logs: _,
-            update: _,
+            update,
             placement: _,
             node_loss: _,
             depends_on: _,
@@ -257,7 +257,7 @@ impl ServiceSpec {
             replication: _,
             template,
         } = self;
-        template.needs()
+        if update.forbid_downgrade.is_empty() { template.needs() } else { FeatureLevel::LEVEL_27 }
     }
 
     /// Returns the cause of the run that a rollout can wait for. `None` for jobs that do not run for a change.
@@ -358,15 +358,19 @@ pub struct UpdatePolicy {
     pub fail_fast: bool,
     /// The volumes, folders and NFS exports that older images may use after newer ones, by their names or mount paths.
     pub allow_downgrade: Vec<String>,
+    /// Those in which a change of any file keeps older images away, not only one of a database. This list wins.
+    pub forbid_downgrade: Vec<String>,
     pub strategy: Strategy,
 }
 
 impl UpdatePolicy {
     /// Whether a program can change the data of a mount in a way that an older image does not understand.
     pub fn may_upgrade(&self, mount: &Mount) -> bool {
-        let is_meant =
-            |text: &String| mount.is_volume_called(text) || mount.target() == text.trim_end_matches('/');
-        mount.keeps_writes() && !self.allow_downgrade.iter().any(is_meant)
+        mount.keeps_writes() && (!is_listed(mount, &self.allow_downgrade) || self.guards_all_files(mount))
+    }
+
+    pub fn guards_all_files(&self, mount: &Mount) -> bool {
+        is_listed(mount, &self.forbid_downgrade)
     }
 
     /// Iterates over such mounts in the containers of `new` that have another image in `earlier`.
@@ -380,6 +384,10 @@ impl UpdatePolicy {
         };
         new.containers().filter(has_other_image).flat_map(|new| &new.mounts).filter(|it| self.may_upgrade(it))
     }
+}
+
+fn is_listed(mount: &Mount, list: &[String]) -> bool {
+    list.iter().any(|text| mount.is_volume_called(text) || mount.target() == text.trim_end_matches('/'))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -417,6 +425,7 @@ impl Default for UpdatePolicy {
             await_upgrades: false,
             fail_fast: false,
             allow_downgrade: Vec::new(),
+            forbid_downgrade: Vec::new(),
             strategy: Strategy::Rolling,
         }
     }

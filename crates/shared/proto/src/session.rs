@@ -59,6 +59,7 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 skips_scripts: assignment.skips_scripts,
                 is_finishing: assignment.is_finishing,
                 keeps_files: assignment.keeps_files,
+                guarded_volumes: assignment.guarded_volumes.iter().map(ToString::to_string).collect(),
                 allows_socketcall: assignment.allows_socketcall,
                 instruction: Some(&assignment.instruction).filter(|given| given.number > 0).map(Into::into),
                 check_timing: assignment
@@ -95,6 +96,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
     let timing = |(name, timing): (String, v1::CheckTiming)| {
         Ok((field::parsed(&name, "check_timing")?, timing.try_into()?))
     };
+    let guarded_volumes = wire.guarded_volumes;
     Ok(Assignment {
         replica: ReplicaId(wire.replica),
         service: field::required(wire.service, "service")?,
@@ -112,6 +114,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         skips_scripts: wire.skips_scripts,
         is_finishing: wire.is_finishing,
         keeps_files: wire.keeps_files,
+        guarded_volumes: crate::decode!(guarded_volumes, "guarded_volumes", each(parsed)),
         allows_socketcall: wire.allows_socketcall,
         instruction: field::optional(wire.instruction, "instruction")?.unwrap_or_default(),
         check_timing: wire.check_timing.into_iter().map(timing).collect::<Result<_, DecodeError>>()?,

@@ -153,6 +153,7 @@ table::conversions! {
         await_upgrades: same,
         fail_fast: same,
         allow_downgrade: same,
+        forbid_downgrade: same,
         strategy: oneof,
     }
 }

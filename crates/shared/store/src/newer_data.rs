@@ -1,7 +1,6 @@
-//! The rule for all returns to an older image: it must not start on data that a newer one has changed.
+//! The rule for all returns to an older image: it must not start on a database that a newer one has changed.
 //!
-//! Only the nodes know that, and only for a while ([`model::Observed::unchanged_volumes`]). Without their word, the data
-//! counts as changed.
+//! Only the nodes know that ([`model::Observed::unchanged_volumes`]). Without their word, the data counts as changed.
 
 use model::{Desired, Mount, Observed, Revision, RevisionStatus, Service};
 
@@ -18,6 +17,10 @@ impl<'a> ReportedCopies<'a> {
         let running =
             replicas().filter(|it| it.revision == earlier.number && it.desired == Desired::Running).count();
         let (still_runs, was_replaced) = (running > 0, running < service.wanted() as usize);
+        // The older image has never left the data, so the return only stops the newer one.
+        if still_runs && !was_replaced {
+            return None;
+        }
         // The rollout has replaced one without a result, whose replicas are gone.
         let replaced = service.rollout.from.filter(|from| *from != present.number && was_replaced);
         if let Some(mount) = replaced.and_then(|from| upgraded(state.revision(&service.key, from)?).next()) {
@@ -36,28 +39,6 @@ impl<'a> ReportedCopies<'a> {
             };
             reports.is_empty() || !reports.iter().all(is_unchanged)
         })
-    }
-
-    /// Returns a mount whose data a replica of a later revision than the service's has changed, and that no older image
-    /// uses yet. The replica has ended, and programs such as Redis write only then.
-    pub fn data_left_by_newer(self, service: &'a Service) -> Option<&'a Mount> {
-        let ReportedCopies { state, observed } = self;
-        let earlier = state.revision(&service.key, service.revision).filter(|_| !service.spec.is_job())?;
-        let replicas = || state.replicas_of(&service.key).filter(|it| it.run.is_none());
-        replicas().filter(|it| it.revision > earlier.number && it.desired == Desired::Stopped).find_map(
-            |newer| {
-                let seen =
-                    observed.replica(newer.id).filter(|seen| seen.has_ended() && has_tried_to_start(seen))?;
-                let template = &state.revision(&service.key, newer.revision)?.template;
-                service.spec.update.upgraded_mounts(template, &earlier.template).find(|mount| {
-                    let is_own = mount.volume().is_some_and(|name| !template.shares(name));
-                    let mut older = replicas()
-                        .filter(|it| it.revision == earlier.number && it.desired == Desired::Running);
-                    !older.any(|it| !is_own || it.slot == newer.slot)
-                        && mount.volume().is_some_and(|name| !seen.unchanged_volumes.contains(name))
-                })
-            },
-        )
     }
 }
 

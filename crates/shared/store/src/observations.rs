@@ -278,7 +278,7 @@ impl Observations {
     }
 
     /// Whether a new replica may be upgrading its data, so that a rollout with `awaitUpgrades` must not end it: it has
-    /// started, can write data, was never available, and its program has not exited. `true` without a report. A check that
+    /// started, may have changed a database, was never available, and its program has not exited. `true` without a report. A check that
     /// cannot run is no sign of an upgrade.
     ///
     /// The exit of another container does not count while a writer is starting, because it may wait for that writer.
@@ -309,6 +309,11 @@ impl Observations {
             spec.mounts.iter().any(may_upgrade)
                 && matches!(container.state, ContainerState::Running { ready: false, .. })
         });
+        let is_unchanged =
+            |mount: &Mount| mount.volume().is_some_and(|name| seen.unchanged_volumes.contains(name));
+        if template.mounts().filter(|mount| may_upgrade(mount)).all(is_unchanged) {
+            return false;
+        }
         let has_failed = seen.lacks_check()
             || seen.containers.last().is_some_and(has_exited)
             || !has_starting_writer && seen.containers.iter().any(has_exited);

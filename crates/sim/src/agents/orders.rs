@@ -91,7 +91,11 @@ impl World {
             && !assignment.volumes.is_empty()
         {
             let unchanged = assignment.volumes.keys().cloned().collect();
-            self.agent_receives(node, incarnation, Event::VolumesCompared { replica, unchanged });
+            self.agent_receives(
+                node,
+                incarnation,
+                Event::VolumesCompared { replica, unchanged, until_stop: Vec::new() },
+            );
         }
         if let Some(event) = self.take_effect(node, order) {
             self.agent_receives(node, incarnation, event);

@@ -67,9 +67,6 @@ impl LocalFiles {
     pub(crate) const HIDDEN_IF_READ_ONLY: u32 = 0o002;
     /// The name of the file or folder in its image.
     pub const TOP: &str = "files";
-    /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders. Those are never sent: a copy of a
-    /// running database is damaged, and so is one that later gets single files.
-    pub const DATABASE_FILES: [&str; 4] = ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger"];
 
     /// Returns the mode of a file as Git has it, if the umask of a CI job has let everybody write to it.
     pub fn mode_of_file(mode: u32, is_tracked: impl FnOnce() -> bool) -> u32 {

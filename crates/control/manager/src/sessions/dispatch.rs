@@ -174,7 +174,10 @@ fn assignment(
     let has_data = !replica.volumes.is_empty() || template.mounts().any(Mount::keeps_writes);
     let data_age =
         if has_data || check_timing(state, replica).is_some() { data_age(state, replica) } else { None };
+    let update = &state.service(&replica.service)?.spec.update;
+    let guarded = template.mounts().filter(|mount| update.guards_all_files(mount)).filter_map(Mount::volume);
     Some(Assignment {
+        guarded_volumes: guarded.cloned().collect(),
         skips_scripts: has_script && !is_being_deployed(state, replica),
         check_timing: check_timing(state, replica).cloned().unwrap_or_default(),
         initializes: data_age.is_some(),

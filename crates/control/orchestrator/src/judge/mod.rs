@@ -121,7 +121,7 @@ fn newer_data(facts: &Facts<'_>, back_to: RevisionNumber) -> Option<String> {
     let (state, key) = (facts.state, &facts.service.key);
     let copies = ReportedCopies { state, observed: facts.observations };
     let target = copies.newer_data(facts.service, state.revision(key, back_to)?)?.target();
-    Some(format!("it was not rolled back, because its image may have changed the data in {target}"))
+    Some(format!("it was not rolled back, because its image may have changed a database in {target}"))
 }
 
 /// Returns the reason if the check of a replica cannot run. Replicas of earlier attempts count, because their successors

@@ -12,7 +12,6 @@ pub(crate) mod rollout;
 pub(crate) mod stages;
 
 pub(crate) mod eviction;
-pub(crate) mod late_writes;
 pub(crate) mod refusals;
 pub(crate) mod shared_volumes;
 

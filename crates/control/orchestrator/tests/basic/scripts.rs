@@ -20,7 +20,7 @@
 //! trial for 4s 1=200 2=500   plans every 100 ms and answers its trial requests; other revisions give no status
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
 //!                         failing CODE (its sidecar is still being stopped), completed, stopping, removed,
-//!                         unchanged, changed (its volume), instructed, listening, closed PORT, primary, standby, saying WORDS (a wait), noting WORDS;
+//!                         unchanged (its volume), instructed, listening, closed PORT, primary, standby, saying WORDS (a wait), noting WORDS;
 //!                         web.*@1 selects all kept replicas of revision 1
 //! advance 30s | set back 10m          set back: the leader sets the time back, and converts its observations
 //! node n1 silent | node n1 ready
@@ -296,7 +296,6 @@ impl Script {
                 }
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["unchanged"] => seen.unchanged_volumes = vec![model::Name::new("data").unwrap()],
-                ["changed"] => seen.unchanged_volumes.clear(),
                 ["restarted"] => crate::support::restarted(seen, now),
                 ["failed", code] => crate::support::failed(seen, now, code.parse().unwrap()),
                 ["failing", code] => crate::support::failing(seen, now, code.parse().unwrap()),

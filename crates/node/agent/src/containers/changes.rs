@@ -1,50 +1,72 @@
-//! Reports the volumes that a replica has not changed. See [`model::Observed::unchanged_volumes`].
+//! Reports the volumes whose databases a replica has not changed. See [`model::Observed::unchanged_volumes`].
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use agent_core::{ContainerId, Event};
 use model::{Name, ReplicaId};
-use tokio::time::sleep;
+use tokio::{io::Interest, time::sleep};
+use volumes::{Comparison, DatabaseWatch};
 
 use crate::{
+    async_fd,
     event::{EventSender, LoopEvent},
-    host::Host,
+    host::{Compared, Host, Occasion},
 };
 
-/// A running program can write at any time, so only a search that is repeated this often says anything.
-const INTERVAL: Duration = Duration::from_millis(500);
-const MAX_ENTRIES_WHILE_RUNNING: usize = 5_000;
-/// The search delays the report of an exit by about a second.
-const MAX_ENTRIES_AFTER_EXIT: usize = 200_000;
+/// The shortest time between two comparisons. Uploads beside a database cause them too.
+const PAUSE: Duration = Duration::from_millis(500);
 
-/// Reports while a container runs, until no volume is known to be unchanged.
+/// Reports while a container runs, until the result can no longer change.
 pub(crate) async fn watch(host: &Host, id: &ContainerId, events: &EventSender) {
-    let mut reported = None;
-    while let Some(unchanged) = search(host, id.replica, MAX_ENTRIES_WHILE_RUNNING).await {
-        if reported.as_ref() != Some(&unchanged) {
-            send(events, id.replica, unchanged.clone());
+    let (mut occasion, mut reported, mut spent) = (Occasion::Search, None, DatabaseWatch::default());
+    while let Some(Compared { volumes, watch, left }) = compare(host, id.replica, occasion, spent).await {
+        if reported.as_ref() != Some(&volumes) {
+            send(events, id.replica, reported.insert(volumes));
         }
-        if reported.insert(unchanged).is_empty() {
-            return;
-        }
-        sleep(INTERVAL).await;
+        let Some(left) = left else { return };
+        sleep(PAUSE).await;
+        occasion = tokio::select! {
+            () = written(&watch) => Occasion::Write,
+            () = sleep(left) => Occasion::Search,
+        };
+        spent = watch;
+    }
+}
+
+async fn written(watch: &DatabaseWatch) {
+    let Some(descriptor) = watch.descriptor() else { return pending().await };
+    // After an error, the comparison is only repeated too early.
+    if let Ok(notify) = async_fd::watch(&descriptor, Interest::READABLE) {
+        let _ = notify.readable().await;
     }
 }
 
 /// Reports before the exit or the failed start of a container is, which can fail a rollout.
 pub(crate) async fn report(host: &Host, replica: ReplicaId, events: &EventSender) {
-    if let Some(unchanged) = search(host, replica, MAX_ENTRIES_AFTER_EXIT).await {
-        send(events, replica, unchanged);
+    if let Some(compared) = compare(host, replica, Occasion::Exit, DatabaseWatch::default()).await {
+        send(events, replica, &compared.volumes);
     }
 }
 
-async fn search(host: &Host, replica: ReplicaId, max_entries: usize) -> Option<Vec<Name>> {
+/// Closes the `spent` watch on the way, because that blocks for some milliseconds.
+async fn compare(
+    host: &Host,
+    replica: ReplicaId,
+    occasion: Occasion,
+    spent: DatabaseWatch,
+) -> Option<Compared> {
     host.sandbox(replica)?.template.mounts().find(|mount| mount.keeps_writes())?;
-    let found = host.blocking(move |host| host.unchanged_volumes(replica, max_entries)).await;
-    found.unwrap_or(Some(Vec::new()))
+    let found = host.blocking(move |host| {
+        drop(spent);
+        host.compare_volumes(replica, occasion)
+    });
+    found.await.unwrap_or_else(|_| Some(Compared::default()))
 }
 
-fn send(events: &EventSender, replica: ReplicaId, unchanged: Vec<Name>) {
+fn send(events: &EventSender, replica: ReplicaId, volumes: &[(Name, Comparison)]) {
+    let with =
+        |result| volumes.iter().filter(|(_, it)| *it == result).map(|(name, _)| name.clone()).collect();
+    let (unchanged, until_stop) = (with(Comparison::Unchanged), with(Comparison::UnchangedUntilStop));
     // Fails only while the agent ends.
-    let _ = events.send(LoopEvent::Core(Event::VolumesCompared { replica, unchanged }));
+    let _ = events.send(LoopEvent::Core(Event::VolumesCompared { replica, unchanged, until_stop }));
 }

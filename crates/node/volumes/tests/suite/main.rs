@@ -5,6 +5,7 @@
 mod archive;
 mod changes;
 mod copying;
+mod databases;
 mod folder_copy;
 mod mapped;
 mod project_files;

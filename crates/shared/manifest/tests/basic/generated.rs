@@ -298,6 +298,7 @@ fn update(replicas: u32, only_stop_first: bool) -> BoxedStrategy<UpdatePolicy> {
                     await_upgrades: min_ready.0 % 3 == 0,
                     fail_fast: min_ready.0 % 7 < 3,
                     allow_downgrade: Vec::from_iter((min_ready.0 % 11 < 3).then(|| "/uploads".to_owned())),
+                    forbid_downgrade: Vec::from_iter((min_ready.0 % 13 < 3).then(|| "/state".to_owned())),
                     watch: Millis::from_secs(min_ready.0 % 3 * 10),
                     strategy: model::Strategy::Rolling,
                 }

@@ -134,6 +134,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         await_upgrades: _,
         fail_fast: _,
         allow_downgrade: _,
+        forbid_downgrade: _,
         strategy: _,
     } = update;
     for AllowRule { from: _, ports: _ } in rules {}

@@ -372,6 +372,9 @@ pub struct UpdatePolicy {
     /// Whether a single replica that listens on no port stops first in spite of start-first.
     #[prost(bool, tag = "18")]
     pub runs_alone: bool,
+    /// The volumes in which a change of any file keeps older images away, named like `allow_downgrade`.
+    #[prost(string, repeated, tag = "19")]
+    pub forbid_downgrade: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Absent: a rolling update.
     #[prost(oneof = "update_policy::Strategy", tags = "8, 9")]
     pub strategy: ::core::option::Option<update_policy::Strategy>,
@@ -9202,6 +9205,9 @@ pub struct Assignment {
     /// Autoscaling has removed the replica, and it may still finish its work.
     #[prost(bool, tag = "29")]
     pub is_finishing: bool,
+    /// The volumes in `UpdatePolicy.forbid_downgrade`.
+    #[prost(string, repeated, tag = "30")]
+    pub guarded_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -190,8 +190,8 @@ pub fn entries(files: &LocalFiles) -> io::Result<Vec<Entry>> {
         if bytes > MAX_BYTES || all.len() + waiting.len() > MAX_ENTRIES {
             return Err(io::Error::other(format!("it has more than 1 GiB or {MAX_ENTRIES} entries")));
         }
-        if path.file_name().is_some_and(|name| LocalFiles::DATABASE_FILES.iter().any(|known| name == *known))
-        {
+        // A copy of a running database is damaged, and so is one that later gets single files.
+        if path.file_name().and_then(|name| name.to_str()).is_some_and(database_files::marks_server) {
             return Err(io::Error::other("it contains the files of a database"));
         }
         if found.is_dir() && !files.excluded.contains(&path) {

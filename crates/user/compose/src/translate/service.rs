@@ -120,7 +120,11 @@ impl<'a> Assembler<'a> {
         extension::merge(owner, &mut spec);
         if workload.mode != Mode::Job {
             for (volume, field) in workload.members().flat_map(|it| self.storage.with_downgrades(it.key)) {
-                spec.add("update.allowDowngrade", volume.as_str(), field);
+                match field.boolean() {
+                    Some(true) => spec.add("update.allowDowngrade", volume.as_str(), field),
+                    Some(false) => spec.add("update.forbidDowngrade", volume.as_str(), field),
+                    None => {}
+                }
             }
         }
         if spec.list("dependsOn").is_empty() {

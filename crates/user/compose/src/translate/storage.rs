@@ -186,12 +186,12 @@ impl<'a> Storage<'a> {
         }
     }
 
-    /// Iterates over the volumes of a service whose definitions let older images use them, each with that field.
+    /// Iterates over the volumes of a service whose definitions say whether older images may use them, each with that field.
     pub(super) fn with_downgrades(&self, service: &str) -> impl Iterator<Item = (&Name, Field<'a>)> {
         self.mounts_of(service).iter().filter_map(|mount| {
             let Source::Volume { name, .. } = &mount.source else { return None };
             let Volume::Named { definition, .. } = self.volumes.get(name)? else { return None };
-            Some((name, definition.flag("x-wharf.allowDowngrade")?))
+            Some((name, definition.get("x-wharf.allowDowngrade")?))
         })
     }
 

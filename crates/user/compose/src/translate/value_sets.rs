@@ -186,7 +186,7 @@ impl Content {
             FileKind::Folder if self.excluded.iter().any(|it| it == path) => {}
             FileKind::Folder => {
                 let entries = files.list(path).map_err(failed)?;
-                if entries.iter().any(|name| LocalFiles::DATABASE_FILES.contains(&name.as_str())) {
+                if entries.iter().any(|name| database_files::marks_server(name)) {
                     return Err(ContentError::Database);
                 }
                 for name in entries.iter().filter(|name| !LocalFiles::is_of_checkout(Path::new(name))) {

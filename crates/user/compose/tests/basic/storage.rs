@@ -220,8 +220,9 @@ fn a_ci_runner_with_the_socket_of_docker_is_advised_to_run_docker_in_a_container
 fn a_volume_allows_downgrades_beside_those_that_its_service_lists() {
     let text = "services:
   a: {image: a, volumes: ['db:/db', 'uploads:/uploads'], x-wharf: {update: {allowDowngrade: [/db]}}}
-volumes: {db: {}, uploads: {x-wharf: {allowDowngrade: true}}}";
+volumes: {db: {x-wharf: {allowDowngrade: false}}, uploads: {x-wharf: {allowDowngrade: true}}}";
     let translation = translate(&files(), text).unwrap();
     let service = translation.objects.iter().find_map(Declaration::as_service).unwrap();
     assert_eq!(service.spec.update.allow_downgrade, ["/db", "uploads"]);
+    assert_eq!(service.spec.update.forbid_downgrade, ["db"]);
 }

@@ -176,6 +176,7 @@ pub(crate) fn spec(nonce: u64) -> ServiceSpec {
         await_upgrades: false,
         fail_fast: false,
         allow_downgrade: Vec::new(),
+        forbid_downgrade: Vec::new(),
         watch: Millis::ZERO,
         strategy: Strategy::Rolling,
         runs_alone: false,

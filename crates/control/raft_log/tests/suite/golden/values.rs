@@ -548,6 +548,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         skips_scripts: false,
         is_finishing: false,
         keeps_files: false,
+        guarded_volumes: Vec::new(),
         allows_socketcall: false,
         instruction: Default::default(),
         check_timing: Default::default(),

@@ -205,6 +205,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
             skips_scripts: pick % 5 == 0,
             is_finishing: pick % 3 == 0,
             keeps_files: pick % 7 == 0,
+            guarded_volumes: Vec::from_iter((pick % 5 == 0).then(|| model::Name::new("data").unwrap())),
             allows_socketcall: pick % 11 == 0,
             instruction: if pick % 2 == 0 {
                 Default::default()

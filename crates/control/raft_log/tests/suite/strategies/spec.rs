@@ -171,6 +171,7 @@ fn update_policy() -> impl Strategy<Value = UpdatePolicy> {
                 await_upgrades: min_ready.0 % 2 == 0,
                 fail_fast: min_ready.0 % 3 == 0,
                 allow_downgrade: Vec::from_iter((min_ready.0 % 5 == 0).then(|| "/uploads".to_owned())),
+                forbid_downgrade: Vec::from_iter((min_ready.0 % 7 == 0).then(|| "/state".to_owned())),
                 watch: model::Millis(min_ready.0 % 5),
                 strategy,
             }

@@ -1,15 +1,16 @@
-//! Finds the volumes that a revision has not changed, to which an older image may return (`store::newer_data`).
+//! Finds the volumes whose databases a revision has not changed, to which an older image may return (`store::newer_data`).
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use error_chain::chain;
 use model::{Assignment, CopyId, Name, ReplicaId, VolumeKey};
-use volumes::Time;
+use parking_lot::Mutex;
+use volumes::{Comparison, DatabaseWatch, Databases, Time};
 
 use super::HostVolumes;
 use crate::host::Host;
 
-/// The time after the first start for which volumes are compared. Most rollouts have ended by then.
+/// The time after the first start for which databases are compared. Most rollouts have ended by then.
 const COMPARED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// The first start of a replica's revision with one of its writable volumes.
@@ -18,6 +19,27 @@ pub(in crate::host) struct FirstStart {
     key: VolumeKey,
     id: CopyId,
     at: Time,
+    /// `None` before the first search, and after one that has failed.
+    databases: Mutex<Option<Databases>>,
+    counts_all_files: bool,
+}
+
+/// The reason for a comparison.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// A container has started, or the time for comparisons is over.
+    Search,
+    /// The watch has noticed a write.
+    Write,
+    Exit,
+}
+
+#[derive(Default)]
+pub(crate) struct Compared {
+    pub(crate) volumes: Vec<(Name, Comparison)>,
+    pub(crate) watch: DatabaseWatch,
+    /// The time until an unchanged volume has to be compared for the last time.
+    pub(crate) left: Option<Duration>,
 }
 
 impl HostVolumes {
@@ -35,25 +57,57 @@ impl HostVolumes {
             let at = at.inspect_err(
                 |error| tracing::warn!(volume = %key, error = chain(error), "cannot record a start"),
             );
-            Some(FirstStart { key, id, at: at.ok()? })
+            let counts_all_files = assignment.guarded_volumes.contains(name);
+            Some(FirstStart { key, id, at: at.ok()?, databases: Mutex::default(), counts_all_files })
         };
         names.into_iter().filter(|_| !is_first).filter_map(start).collect()
     }
 }
 
 impl Host {
-    /// Returns the volumes of a replica that have at most `max_entries`, and are as at their [`FirstStart`]. `None` if
-    /// there is nothing to compare.
-    pub(crate) fn unchanged_volumes(&self, replica: ReplicaId, max_entries: usize) -> Option<Vec<Name>> {
+    /// Compares the databases of a replica with their [`FirstStart`]. `None` if there is nothing to compare.
+    pub(crate) fn compare_volumes(&self, replica: ReplicaId, occasion: Occasion) -> Option<Compared> {
         let sandbox = self.sandbox(replica)?;
-        let starts = sandbox.first_starts.get().filter(|starts| !starts.is_empty())?;
-        let is_unchanged = |FirstStart { key, id, at }: &&FirstStart| {
-            let age = (UNIX_EPOCH + Duration::from_secs(at.seconds.unsigned_abs())).elapsed();
-            age.is_ok_and(|age| age < COMPARED_FOR)
-                && self
-                    .lock_for_reading(key, *id)
-                    .is_ok_and(|(volume, _lock)| volume.is_unchanged_since(*at, max_entries))
-        };
-        Some(starts.iter().filter(is_unchanged).map(|start| start.key.name.clone()).collect())
+        let mut compared = Compared::default();
+        for start in sandbox.first_starts.get().filter(|starts| !starts.is_empty())? {
+            let age = (UNIX_EPOCH + Duration::from_secs(start.at.seconds.unsigned_abs())).elapsed();
+            let left = age.ok().and_then(|age| COMPARED_FOR.checked_sub(age));
+            let watch = (occasion != Occasion::Exit).then_some(&mut compared.watch);
+            let comparison =
+                self.compare(start, occasion, left.is_some(), watch).unwrap_or(Comparison::Changed);
+            if comparison != Comparison::Changed {
+                compared.left = compared.left.into_iter().chain(left).min();
+            }
+            compared.volumes.push((start.key.name.clone(), comparison));
+        }
+        Some(compared)
+    }
+
+    /// Returns `None` if the result is unknown. After the time for comparisons, that is so if there is any database.
+    fn compare(
+        &self,
+        start: &FirstStart,
+        occasion: Occasion,
+        is_recent: bool,
+        watch: Option<&mut DatabaseWatch>,
+    ) -> Option<Comparison> {
+        let (volume, _lock) = self.lock_for_reading(&start.key, start.id).ok()?;
+        let mut known = start.databases.lock();
+        // The end of an old replica is on the way to the start of its successor, so it gets no search.
+        let searches =
+            known.is_none() || occasion == Occasion::Search || occasion == Occasion::Exit && is_recent;
+        if start.counts_all_files {
+            *known = Some(Databases::of_all_files());
+        } else if searches {
+            let mut databases = known.take().unwrap_or_default();
+            databases.search(&volume).ok()?;
+            *known = Some(databases);
+        }
+        let databases = known.as_ref().filter(|databases| is_recent || databases.is_empty())?;
+        // A database that has changed needs no watch.
+        Some(match databases.compare(&volume, start.at, None) {
+            Comparison::Changed => Comparison::Changed,
+            _ => databases.compare(&volume, start.at, watch),
+        })
     }
 }

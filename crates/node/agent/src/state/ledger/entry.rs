@@ -249,6 +249,7 @@ pub(super) mod tests {
             skips_scripts: false,
             is_finishing: false,
             keeps_files: false,
+            guarded_volumes: Vec::new(),
             allows_socketcall: false,
             instruction: Default::default(),
             check_timing: Default::default(),

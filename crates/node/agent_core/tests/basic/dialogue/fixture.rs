@@ -97,6 +97,7 @@ impl Templates {
             skips_scripts: false,
             is_finishing: desired == Desired::Stopped && self.finishing.iter().any(|name| name == template),
             keeps_files: self.keep_files.iter().any(|name| name == template),
+            guarded_volumes: Vec::new(),
             allows_socketcall: false,
             instruction: Default::default(),
             check_timing: self

@@ -559,6 +559,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         skips_scripts: false,
         is_finishing: false,
         keeps_files: false,
+        guarded_volumes: Vec::new(),
         allows_socketcall: false,
         instruction: Default::default(),
         check_timing: Default::default(),

@@ -15,9 +15,6 @@ use super::{Owner, ProjectFiles};
 /// The files that keep an otherwise empty folder in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
-/// The journals of SQLite, which damage any database but their own.
-const JOURNALS: [&str; 3] = ["-wal", "-shm", "-journal"];
-
 /// The number of earlier versions that a record has of each file.
 const MAX_EARLIER: usize = 10;
 
@@ -582,7 +579,7 @@ fn is_below_file(path: &Path, look: Look<'_>) -> io::Result<bool> {
 
 /// Whether a path is the journal of a database that is not copied with it.
 fn is_foreign_journal(path: &Path, changes: &[(PathBuf, Change)]) -> bool {
-    let database = JOURNALS.iter().find_map(|end| path.to_str()?.strip_suffix(end)).map(Path::new);
+    let database = path.to_str().and_then(database_files::of_journal).map(Path::new);
     database.filter(|it| it.extension().is_some()).is_some_and(|database| {
         !changes.iter().any(|(path, change)| path == database && matches!(change, Change::Copy(_)))
     })
@@ -591,7 +588,7 @@ fn is_foreign_journal(path: &Path, changes: &[(PathBuf, Change)]) -> bool {
 /// Whether a program has changes of a database in a journal, so that the file only seems to be unchanged.
 fn has_live_journal(path: &Path, supplied: &Listing, look: Look<'_>) -> io::Result<bool> {
     let mut journal = path.as_os_str().to_owned();
-    journal.push(JOURNALS[0]);
+    journal.push(database_files::JOURNALS[0]);
     let (journal, fits) = (Path::new(&journal), path.file_name().is_some_and(|name| name.len() < 250));
     Ok(fits
         && look(journal)?

@@ -218,7 +218,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Volumes: x-wharf", paths: &["volumes.*.x-wharf"], rows: &[
         ("shared", Supported),
         ("size", Supported),
-        ("allowDowngrade", Translated("`update.allowDowngrade` of the services that mount the volume")),
+        ("allowDowngrade", Translated("`update.allowDowngrade` of the services that mount the volume, or with `false` `update.forbidDowngrade`")),
     ] },
     Section { title: "Configs and secrets", paths: &["configs.*", "secrets.*"], rows: &[
         ("file content environment", Translated("the value. If the file or variable is missing, the cluster must have it. A config with credentials becomes a secret")),

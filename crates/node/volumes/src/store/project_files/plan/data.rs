@@ -11,9 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{
-    Case, Change, Content, JOURNALS, List, Listing, Look, Merge, Origin, ProjectFiles, Record, is_content,
-};
+use super::{Case, Change, Content, List, Listing, Look, Merge, Origin, ProjectFiles, Record, is_content};
 
 const CODE_EXTENSIONS: [&str; 20] = [
     "cjs", "cs", "css", "ex", "go", "html", "java", "js", "jsx", "lua", "mjs", "php", "pl", "py", "rb", "rs",
@@ -93,7 +91,7 @@ impl Deploy<'_> {
     fn unit_of(&self, path: &Path, code: &BTreeSet<&Path>) -> PathBuf {
         let folders = path.ancestors().skip(1);
         let folders = folders.take_while(|it| it.starts_with(self.files.path) && !code.contains(*it));
-        let database = || JOURNALS.iter().find_map(|end| path.to_str()?.strip_suffix(end)).map(Path::new);
+        let database = || path.to_str().and_then(database_files::of_journal).map(Path::new);
         folders.last().or_else(database).unwrap_or(path).to_owned()
     }
 
