@@ -186,15 +186,21 @@ impl World {
                     let present = view.state.service(&service)?.revision;
                     view.state.revisions(&service).map(|it| it.number).filter(|it| *it != present).max()
                 });
-                Request::Undo { service, to: newest, downgrades: true }
+                Request::Undo { downgrades: model::Downgrades::of(&service), service, to: newest }
             }
-            UserRequest::UndoRelease(service) => Request::UndoRelease {
-                service,
-                options: UndoOptions { downgrades: true, ..UndoOptions::default() },
-            },
+            UserRequest::UndoRelease(service) => {
+                // These users want everything back, so they name all services.
+                let state = self.logs.state_at(self.agreement.newest());
+                let mut downgrades = model::Downgrades::of(&service);
+                state.iter().flat_map(|state| state.services()).for_each(|it| downgrades.add(&it.key));
+                Request::UndoRelease {
+                    service,
+                    options: UndoOptions { downgrades, ..UndoOptions::default() },
+                }
+            }
             UserRequest::Restart(service) => Request::Restart { service },
             UserRequest::Promote { service, full } => self.promotion(service, full),
-            UserRequest::Abort(service) => Request::Abort { service },
+            UserRequest::Abort(service) => Request::Abort { service, downgrades: Default::default() },
             UserRequest::MoveVolume(service, slot) => {
                 let volume = VolumeKey { namespace: service.namespace, name: service.name, slot };
                 Request::Volume(VolumeRequest::Move { volume, with_project: false, to: None })

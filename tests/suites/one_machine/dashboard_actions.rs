@@ -322,9 +322,10 @@ fn the_undo_of_a_release_shows_its_plan_or_its_obstacle_for_each_namespace() {
         );
         release(&cluster, &[("name: db", &spec)], 0)
     });
-    let refusal =
-        browser.read(&format!("/actions/undo?namespace=default&release={upgrade}"), &["--downgrade"]);
-    assert!(!refusal.contains(r#"name="confirm""#), "{refusal}");
+    let query = format!("namespace=default&release={upgrade}");
+    browser.read(&format!("/actions/undo?{query}"), &["--downgrade=db", "may have changed its database"]);
+    browser.act("undo", &query, &[], "Downgrade, and undo");
+    assert!(cluster.ok(&["describe", "db"]).contains(ONE));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use model::{
     Desired, Millis, Mode, PauseCause, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, Service,
     ServiceKey, Severity, Subject, Timestamp, Trigger, Unplaceable, WaitingOn,
 };
+use store::ReportedCopies;
 
 use super::{critical_if, hosts::LostNodes, replicas, runs};
 
@@ -38,7 +39,7 @@ pub(super) fn problems(
         let lacks_node = workload.add_to_lost_nodes(lost);
         let lacks_data = of_volumes.iter().any(|it| it.kind == ProblemKind::VolumeData && it.is_about(key));
         let unplaced = workload.unplaced(lost, lacks_node).filter(|_| !lacks_data);
-        let rollout = workload.rollout();
+        let rollout = workload.rollout().map(|problem| workload.with_way_back(problem));
         let has_failed = rollout.as_ref().is_some_and(|it| it.kind == ProblemKind::RolloutFailed);
         let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
         let run = service.spec.is_job().then(|| runs::failed(service)).flatten();
@@ -53,7 +54,7 @@ pub(super) fn problems(
         problems.extend(
             [
                 unplaced,
-                failing.flatten(),
+                failing.flatten().map(|problem| workload.with_way_back(problem)),
                 workload.missing_primary(),
                 runs::missed(service),
                 workload.maintenance(),
@@ -291,6 +292,30 @@ impl Workload<'_> {
         let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
         let (command, check_output) = (format!("wharf logs {key} {option}"), self.check_output());
         Some(Problem { since, logs: Some(logs), command, check_output, ..problem })
+    }
+
+    /// Adds the command that brings a failed service back, if only its database has prevented the rollback. That is
+    /// critical for a site, whose visitors get the failed revision or nothing.
+    fn with_way_back(&self, problem: Problem) -> Problem {
+        let (View { state, observed, .. }, service) = (self.view, self.service);
+        let is_blocked = || {
+            let earlier = self.view.abort_target(service).or(service.rollout.from);
+            let earlier = earlier.and_then(|number| state.revision(&service.key, number));
+            earlier.is_some_and(|it| ReportedCopies { state, observed }.newer_data(service, it).is_some())
+        };
+        let last = service.last_release.as_ref().filter(|_| state.has_failed(service) && is_blocked());
+        let Some(last) = last else { return problem };
+        let command = model::downgrade_command(&service.key, last.number);
+        let ports = &service.spec.template.ports;
+        let is_site = !service.spec.routes.is_empty() || ports.iter().any(|port| port.publish.is_some());
+        Problem {
+            reason: format!(
+                "{}; if the older image can read its database, `{command}` brings it back",
+                problem.reason
+            ),
+            severity: if is_site { Severity::Critical } else { problem.severity },
+            ..problem
+        }
     }
 
     /// Describes a timed pause that errors or a lack of requests prolong, and returns its planned end.

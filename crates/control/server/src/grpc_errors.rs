@@ -1,6 +1,6 @@
 //! Converts errors to gRPC statuses, with a message for people and a reason for programs.
 
-use manager::{MemberError, RequestError, RunError};
+use manager::{DataError, MemberError, RequestError, RunError};
 use model::ServiceKey;
 use proto::{reason::with_holder, v1::Reason};
 use store::{Rejected, RouteConflict};
@@ -38,6 +38,7 @@ fn holders(error: &RequestError) -> Vec<&ServiceKey> {
     match error {
         RequestError::Several(all) => all.iter().flat_map(holders).collect(),
         RequestError::Rejected(all) => all.iter().filter_map(holder).collect(),
+        RequestError::Data(DataError::NeedsDowngrade(services)) => services.iter().collect(),
         _ => Vec::new(),
     }
 }
@@ -63,6 +64,7 @@ fn reason_of(error: &RequestError) -> Reason {
         }
         RequestError::ReleaseCameFirst(_) => Reason::Conflict,
         RequestError::NodeInUse(_) => Reason::NodeInUse,
+        RequestError::Data(DataError::NeedsDowngrade(_)) => Reason::NeedsDowngrade,
         RequestError::Data(_) => Reason::VolumeInUse,
         RequestError::Limits(_) => Reason::LimitExceeded,
         RequestError::Volume(_) => Reason::Conflict,

@@ -181,8 +181,8 @@ pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, TimeOfDay, Timestamp
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use release::{
-    Atomic, Commit, FailureKind, Release, ReleaseChange, ReleaseFailure, ReleaseOptions, ReleaseState,
-    ReleasedService, ReplacedValues,
+    Atomic, Commit, Downgrades, FailureKind, Release, ReleaseChange, ReleaseFailure, ReleaseOptions,
+    ReleaseState, ReleasedService, ReplacedValues, downgrade_command,
 };
 pub use repairs::{Repairs, RestartUnhealthy};
 pub use replica::{Desired, Replica, ScaledBy, StopReason};

@@ -177,6 +177,8 @@ pub struct ServiceDeclaration {
     pub folder_node: Option<Name>,
     /// The services of its namespace that are pruned after the apply. They give up the routes that this one declares.
     pub succeeds: Vec<Name>,
+    /// Those of its request. Only servers add them.
+    pub downgrades: crate::Downgrades,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
     pub client_level: FeatureLevel,
 }
@@ -204,6 +206,7 @@ impl ServiceDeclaration {
             stays_stopped: false,
             folder_node: None,
             succeeds: Vec::new(),
+            downgrades: Default::default(),
         }
     }
 

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Author, ContentId, Digest, Generation, Millis, Name, ObjectKey, RevisionNumber, ServiceKey, Timestamp,
-    ValueSetKey,
+    Author, ContentId, Digest, Generation, Millis, Name, ObjectKey, RevisionNumber, Service, ServiceKey,
+    Timestamp, ValueSetKey,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +44,15 @@ pub struct Release {
 pub struct ReleaseOptions {
     pub commit: Option<Commit>,
     pub atomic: Option<Atomic>,
+}
+
+/// The services whose older images may start on databases that newer ones have changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Downgrades {
+    /// Whether that applies to all services that have failed.
+    pub failed: bool,
+    /// Further ones, as `name` or `namespace/name`.
+    pub services: Vec<String>,
 }
 
 /// A Git commit, as the client states it.
@@ -174,6 +183,15 @@ impl Release {
         self.state.is_back() || self.undone_in.contains(namespace)
     }
 
+    /// Whether the way back has passed over a service, which still has the revision of this release.
+    pub fn has_kept(&self, service: &Service) -> bool {
+        let rollout = &service.rollout;
+        self.is_back_in(&service.key.namespace)
+            && self.changes().any(|part| part.key == service.key && part.revision == service.revision)
+            && rollout.from != Some(rollout.to)
+            && rollout.started_at <= self.started_at
+    }
+
     /// Returns its first change in each namespace in which it is not back. Each of these needs its own undo.
     pub fn parts_to_undo(&self) -> Vec<&ReleasedService> {
         let mut parts = Vec::from_iter(self.changes().filter(|part| !self.is_back_in(&part.key.namespace)));
@@ -255,6 +273,26 @@ impl Release {
     }
 }
 
+impl Downgrades {
+    /// Covers one service, whether it has failed or not.
+    pub fn of(service: &ServiceKey) -> Downgrades {
+        let mut one = Downgrades::default();
+        one.add(service);
+        one
+    }
+
+    pub fn add(&mut self, service: &ServiceKey) {
+        self.services.push(format!("{}/{}", service.namespace, service.name));
+    }
+
+    pub fn names(&self, service: &ServiceKey) -> bool {
+        self.services.iter().any(|text| match text.split_once('/') {
+            Some(both) => both == (service.namespace.as_str(), service.name.as_str()),
+            None => text == service.name.as_str(),
+        })
+    }
+}
+
 impl Atomic {
     pub const NO_TIMEOUT: Millis = Millis(u64::MAX);
 
@@ -304,4 +342,9 @@ impl ReleaseState {
             ReleaseState::Undone => "undone",
         }
     }
+}
+
+/// Returns the command that takes back a release with all its failed services, whatever they have done to their databases.
+pub fn downgrade_command(service: &ServiceKey, release: u64) -> String {
+    format!("wharf rollout undo {service} --release={release} --downgrade")
 }

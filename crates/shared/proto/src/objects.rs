@@ -114,6 +114,7 @@ impl v1::ApplyRequest {
             assumed_images: _,
             release,
             newest_known_release: _,
+            downgrades: _,
         } = self;
         let services = services.iter().map(|declared| NamedObject::service(declared.service.as_ref()));
         let atomic = release.iter().flat_map(|options| &options.atomic);
@@ -138,8 +139,10 @@ impl v1::ApplyRequest {
             assumed_images: _,
             release: _,
             newest_known_release: _,
+            downgrades,
         } = self;
-        let services = services.into_iter().map(read_service);
+        let downgrades = downgrades.unwrap_or_default().try_into().map_err(text)?;
+        let services = services.into_iter().map(|service| read_service(service, &downgrades));
         services
             .chain(value_sets.into_iter().map(read_value_set))
             .chain(namespaces.into_iter().map(read_namespace))
@@ -147,7 +150,7 @@ impl v1::ApplyRequest {
     }
 }
 
-fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
+fn read_service(wire: v1::ServiceDeclaration, downgrades: &model::Downgrades) -> Result<Declaration, String> {
     let key = ServiceKey::try_from(wire.service.ok_or("no service is named")?).map_err(text)?;
     let spec = wire.spec.ok_or_else(|| format!("service {key}: the declaration has no spec"))?;
     let spec = spec.try_into().map_err(|error| format!("service {key}: {error}"))?;
@@ -172,6 +175,7 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
             .amendment
             .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),
         expects: wire.expects_version.map(Version),
+        downgrades: downgrades.clone(),
         ..ServiceDeclaration::new(key, spec)
     };
     let client_level = match declared.is_copy() {

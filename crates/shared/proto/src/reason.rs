@@ -12,7 +12,7 @@ use crate::{
 /// The name of the trailer with the reason, such as `port-taken`.
 pub const REASON_TRAILER: &str = "wharf-reason";
 
-/// The name of the trailers with the services that have a port or volume which the request needs.
+/// The name of the trailers with the services that stand in the way of the request, such as those with its port.
 const HOLDER_TRAILER: &str = "wharf-holder-bin";
 
 const PREFIX: &str = "REASON_";
@@ -32,7 +32,7 @@ pub fn reason(status: &Status) -> Option<Reason> {
     named(status.metadata().get(REASON_TRAILER)?.to_str().ok()?)
 }
 
-/// Adds a service that has a port or volume which the refused request needs.
+/// Adds a service that stands in the way of the refused request.
 pub fn with_holder(mut status: Status, holder: &ServiceKey) -> Status {
     let encoded = v1::ServiceKey::from(holder).encode_to_vec();
     status.metadata_mut().append_bin(HOLDER_TRAILER, MetadataValue::from_bytes(&encoded));
@@ -74,6 +74,7 @@ fn code(reason: Reason) -> Code {
         | Reason::VolumeInUse
         | Reason::NamespaceInUse
         | Reason::RunActive
+        | Reason::NeedsDowngrade
         | Reason::LimitExceeded => Code::FailedPrecondition,
         Reason::NotGranted => Code::PermissionDenied,
         Reason::Conflict => Code::Aborted,

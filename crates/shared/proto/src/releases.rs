@@ -72,6 +72,10 @@ table::conversions! {
         kind: value(v1::FailureKind),
         reason: same,
     }
+    model::Downgrades as v1::Downgrades {
+        failed: same,
+        services: each(same),
+    }
     verdict::Judgement as v1::Judgement {
         verdict: oneof,
         doubt: optional,

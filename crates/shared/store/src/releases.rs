@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    LastRelease, Name, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber, Service, ServiceKey,
+    LastRelease, Name, PauseCause, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber,
+    RolloutPhase, Service, ServiceKey,
     rollout::{as_released, without_secrets},
 };
 
@@ -42,6 +43,16 @@ impl State {
     pub fn is_followed(&self, release: &Release) -> bool {
         let mut later = self.releases().rev().take_while(|it| it.number > release.number);
         later.any(|it| it.services.iter().any(|part| release.service(&part.key).is_some()))
+    }
+
+    /// Whether the revision of a service has failed its rollout or its release.
+    pub fn has_failed(&self, service: &Service) -> bool {
+        let part = self.release_of(&service.key).and_then(|it| it.service(&service.key));
+        let is_paused = matches!(
+            service.rollout.phase,
+            RolloutPhase::Paused { cause: PauseCause::Failure | PauseCause::ErrorRate, .. }
+        );
+        is_paused || part.is_some_and(|part| part.revision == service.revision && part.failure.is_some())
     }
 
     /// Whether the undo of its last release leaves a service as it is, because it is a script that has done its work.

@@ -90,7 +90,7 @@ effects! {
             .is_some_and(|(old, new)| new.spec.template.restart_nonce > old.spec.template.restart_nonce),
         Request::Pause { service } =>
             state.service(service).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Paused { .. })),
-        Request::Abort { service } => state.service(service).is_some_and(|it| it.revision != it.rollout.to),
+        Request::Abort { service, .. } => state.service(service).is_some_and(|it| it.revision != it.rollout.to),
         Request::Maintenance { service, wanted } => state.service(service).is_some_and(|it| it.maintenance == *wanted),
         Request::Instruct { service, instruction } =>
             before.service(service).zip(state.service(service)).is_some_and(|(old, new)| {

@@ -83,7 +83,8 @@ pub async fn apply(
                 service.amendment = Some(Amendment { new_images: new_images.iter().cloned().collect() });
             }
         }
-        let request = v1::ApplyRequest {
+        let request = |downgrades| v1::ApplyRequest {
+            downgrades,
             dry_run: options.dry_run,
             brief: options.brief,
             assumed_images: options.assumed_images.clone(),
@@ -91,7 +92,11 @@ pub async fn apply(
             newest_known_release: options.newest_known_release,
             ..declarations.iter().collect()
         };
-        let status = match client.apply(request).await {
+        let send = |mut client: Client, downgrades| {
+            let request = request(downgrades);
+            async move { client.apply(request).await }
+        };
+        let status = match client.with_consent(send).await {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => status,
         };

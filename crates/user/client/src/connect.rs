@@ -102,6 +102,8 @@ pub enum IfRefused {
 pub struct Client {
     control: ControlClient<RetryChannel>,
     pub(crate) channel: RetryChannel,
+    /// The consent for all deploys and undos of a command.
+    pub downgrades: crate::downgrades::Consent,
 }
 
 impl Client {
@@ -142,7 +144,11 @@ impl Client {
 
     pub(crate) fn over(channel: RetryChannel) -> Client {
         let control = ControlClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        Client { control: control.max_encoding_message_size(MAX_MESSAGE_BYTES), channel }
+        Client {
+            control: control.max_encoding_message_size(MAX_MESSAGE_BYTES),
+            channel,
+            downgrades: Default::default(),
+        }
     }
 
     /// Returns a client whose queries wait for a server that restarts. For commands that ask repeatedly.

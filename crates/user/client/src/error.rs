@@ -19,7 +19,7 @@ pub struct Error {
     pub reason: Option<Reason>,
     /// Whether the token of the caller is not valid, or its role lacks a permission.
     pub is_denied: bool,
-    /// The services that have a port or volume which the refused request needs.
+    /// The services that stand in the way of the refused request.
     pub holders: Vec<ServiceKey>,
 }
 

@@ -17,6 +17,7 @@ pub mod audit;
 pub mod backups;
 pub mod caller;
 pub mod deploy;
+pub mod downgrades;
 pub mod exec_stream;
 pub mod history;
 pub mod host_loss;

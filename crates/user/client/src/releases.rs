@@ -10,6 +10,9 @@ use crate::{
     status::{ClusterStatus, ServiceView},
 };
 
+/// Continues the name of a service that an undo passes over.
+pub const KEPT: &str = "keeps its revision, because an older image may not read a database";
+
 /// Returns the service of a release, unless it was deleted since. A new one of that name has the same revision numbers.
 pub fn service<'a>(
     release: &Release,
@@ -26,6 +29,7 @@ pub fn result(release: &Release, part: &ReleasedService, status: &ClusterStatus)
     match (release.state, own) {
         _ if part.failure.is_some() => "failed",
         _ if !part.is_changed() => "unchanged",
+        (_, Some(service)) if release.has_kept(service) => "kept",
         (state, _) if state.is_back() => state.as_str(),
         _ if release.is_back_in(&part.key.namespace) => ReleaseState::Undone.as_str(),
         (ReleaseState::Succeeded, _) => "deployed",

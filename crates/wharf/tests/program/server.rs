@@ -317,7 +317,7 @@ impl v1::control_server::Control for Control {
 
     async fn undo(&self, _: Request<v1::UndoRequest>) -> Answer<v1::UndoResponse> {
         self.may_change()?;
-        Ok(Response::new(v1::UndoResponse { generation: 2, revision: 2, release: None }))
+        Ok(Response::new(v1::UndoResponse { generation: 2, revision: 2, ..Default::default() }))
     }
 
     async fn restart(&self, _: Request<v1::RestartRequest>) -> Answer<v1::RestartResponse> {

@@ -210,21 +210,12 @@ pub enum DataError {
     )]
     GroupOnOtherNode { volume: VolumeKey, other: VolumeKey, node: Name },
     #[error(
-        "{service} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it is ready, \
-         or `wharf rollout undo {service} --release={release} --downgrade` ends it"
+        "the older image of {} would start on a database that the newer one may have changed, so nothing was changed; if \
+         it can read that database, add `--downgrade={}`",
+        model::listing::first_few(.0, 10),
+        Vec::from_iter(.0.iter().map(|key| key.name.as_str())).join(",")
     )]
-    MayBeUpgrading { service: ServiceKey, release: u64 },
-    #[error(
-        "the older image of {services} would start on data that the newer one may have changed, so nothing was taken back; \
-         if it can read that data, run `wharf rollout undo {first} --release={release} --downgrade`"
-    )]
-    NeedsDowngrade { first: String, services: String, release: u64 },
-    #[error(
-        "the older image of {service} would start on data in {path} that the newer one may have changed, so nothing was \
-         changed; if it can read that data, run `wharf rollout undo {service} --to {revision} --downgrade`, or give the \
-         volume `allowDowngrade`"
-    )]
-    OlderImage { service: ServiceKey, path: String, revision: model::RevisionNumber },
+    NeedsDowngrade(Vec<ServiceKey>),
     #[error(
         "{remaining} of the {formerly} members of {service} are no majority, so they could not work; keep more of them, stop \
          all with `wharf scale {service} 0`, or deploy a single server without `replication`"

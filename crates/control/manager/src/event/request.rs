@@ -6,9 +6,9 @@ use std::{
 };
 
 use model::{
-    AllowRule, Content, CopyId, Declaration, Generation, Millis, Name, Namespace, NodeId, ObjectKey,
-    ReplicaRange, Revision, RevisionNumber, Service, ServiceKey, ValueSet, ValueSetKey, VolumeCopy,
-    VolumeKey,
+    AllowRule, Content, CopyId, Declaration, Downgrades, Generation, Millis, Name, Namespace, NodeId,
+    ObjectKey, ReplicaRange, Revision, RevisionNumber, Service, ServiceKey, ValueSet, ValueSetKey,
+    VolumeCopy, VolumeKey,
 };
 use store::{Outcome, PushChange, RoutingChange, TrustChange};
 
@@ -49,8 +49,7 @@ pub enum Request {
     Undo {
         service: ServiceKey,
         to: Option<RevisionNumber>,
-        /// See [`UndoOptions::downgrades`].
-        downgrades: bool,
+        downgrades: Downgrades,
     },
     /// Takes back a [`model::Release`] in the namespace of a service.
     UndoRelease {
@@ -74,6 +73,7 @@ pub enum Request {
     /// Rolls back a rollout that has not ended.
     Abort {
         service: ServiceKey,
+        downgrades: Downgrades,
     },
     /// Sets [`Service::maintenance`].
     Maintenance {
@@ -113,12 +113,11 @@ pub enum Request {
     Backup(store::BackupChange),
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct UndoOptions {
     /// `None`: the last release or change by hand of the service.
     pub number: Option<u64>,
-    /// Whether older images may start on data that newer ones have written.
-    pub downgrades: bool,
+    pub downgrades: Downgrades,
     /// Whether the release counts as failed, so that the leader watches its way back and reports the result.
     pub aborts: bool,
     pub is_dry_run: bool,
@@ -202,6 +201,8 @@ pub struct Reply {
     pub moves: Vec<ReplicaMove>,
     /// The release that the request has begun or joined.
     pub release: Option<Arc<model::Release>>,
+    /// The services that the undo of a release has left with their revisions, because of their databases.
+    pub kept: Vec<ServiceKey>,
 }
 
 impl Reply {

@@ -67,8 +67,9 @@ pub(crate) struct Change {
     pub(crate) release: Option<model::ReleaseOptions>,
     /// Whether it takes back a release.
     pub(crate) is_undo: bool,
-    /// Whether older images may start on data that newer ones have written.
-    pub(crate) downgrades: bool,
+    pub(crate) downgrades: model::Downgrades,
+    /// See [`Reply::kept`].
+    pub(crate) kept: Vec<ServiceKey>,
 }
 
 impl Change {
@@ -174,7 +175,8 @@ impl<C: Codec> Manager<C> {
             ObjectKey::ValueSet(key) => Some(applied_value_set(key, before, after)),
             ObjectKey::Namespace(name) => Some(applied_namespace(name, before, after)),
         });
-        let mut reply = Reply { applied: applied.collect(), moves: change.moves, release: None };
+        let mut reply =
+            Reply { applied: applied.collect(), moves: change.moves, release: None, kept: change.kept };
         if change.is_dry_run {
             self.add_forecast(after, &mut reply);
         }
@@ -218,6 +220,7 @@ impl<C: Codec> Manager<C> {
                     .clone()
                     .filter_map(|it| Some((it.key.clone(), it.folder_node.clone()?)))
                     .collect();
+                let downgrades = services.clone().next().map(|it| it.downgrades.clone()).unwrap_or_default();
                 let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
                 let objects = self.apply_changes(at, declarations)?;
                 Change {
@@ -225,6 +228,7 @@ impl<C: Codec> Manager<C> {
                     surveys,
                     folder_nodes,
                     tags,
+                    downgrades,
                     is_dry_run: dry_run,
                     ..Change::of_objects(objects)
                 }
@@ -248,7 +252,9 @@ impl<C: Codec> Manager<C> {
             Request::Promote { service, full } => {
                 of(service.clone(), self.promote_command(at, service, full)?)
             }
-            Request::Abort { service } => of(service.clone(), self.abort_command(at, service)?),
+            Request::Abort { service, downgrades } => {
+                Change { downgrades, ..of(service.clone(), self.abort_command(at, service)?) }
+            }
             Request::Maintenance { service, wanted } => {
                 let command = progress(self.kept_service(&service)?, vec![Step::Maintenance(wanted)], at);
                 of(service, command)

@@ -265,9 +265,11 @@ fn to_request(request: UserRequest) -> Request {
             let objects = services.into_iter().map(|service| ObjectKey::Service(key(SERVICES[service])));
             Request::Delete { objects: objects.collect() }
         }
-        UserRequest::Undo { service } => {
-            Request::Undo { service: key(SERVICES[service]), to: None, downgrades: true }
-        }
+        UserRequest::Undo { service } => Request::Undo {
+            service: key(SERVICES[service]),
+            to: None,
+            downgrades: model::Downgrades::of(&key(SERVICES[service])),
+        },
         UserRequest::Restart { service } => Request::Restart { service: key(SERVICES[service]) },
         UserRequest::Configure { value } => {
             let set = read_value_set(&[CONFIG, &format!("mode={value}")]);

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! release #1 c1 [atomic[-by-default]] [prune=old] [knows=7] of web say=1 + worker    applies commit c1 as a release
-//! take-back #1 web [in=shop] [dry]    undoes the last release of a service
+//! take-back #1 web [in=shop] [dry] [downgrade[=db]]    undoes the last release of a service
 //! releases                  discards the output so far, and prints the releases and the services
+//! verdicts                  the same with the judgement of each service that clients get
 //! history                   the same with changes by hand, the settings that run, routes in handover, and volumes
 //! taken-back                the same with only the failed releases that the overview mentions
 //! ```
@@ -24,7 +25,11 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
             if let Some(namespace) = options.iter().find_map(|word| word.strip_prefix("in=")) {
                 service.namespace = namespace.parse().ok()?;
             }
-            let options = UndoOptions { is_dry_run: options.contains(&"dry"), ..Default::default() };
+            let named = options.iter().find_map(|word| word.strip_prefix("downgrade"));
+            let services = named.iter().filter_map(|it| it.strip_prefix('=')).map(str::to_owned).collect();
+            let downgrades = model::Downgrades { failed: named.is_some(), services };
+            let options =
+                UndoOptions { downgrades, is_dry_run: options.contains(&"dry"), ..Default::default() };
             Request::UndoRelease { service, options }
         }
         ("release", [commit, rest @ ..]) => {

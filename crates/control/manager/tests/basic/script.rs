@@ -384,6 +384,14 @@ impl Script {
                 cluster.printer.take();
                 releases.chain([shown(view)]).for_each(|line| cluster.printer.say(line));
             }
+            ["verdicts"] => {
+                let (view, now) = (cluster.checks.view(cluster.leader()?)?, cluster.now);
+                cluster.printer.take();
+                for service in view.state.services() {
+                    let judgement = view.judge(now).service(service, view.counts(&service.key, now));
+                    cluster.printer.say(format!("{}: {judgement:?}", service.key));
+                }
+            }
             ["taken-back"] => {
                 let state = &cluster.checks.view(cluster.leader()?)?.state;
                 let lines =
@@ -455,12 +463,18 @@ fn request(verb: &str, words: &[&str]) -> Option<Request> {
         ("scale", [service, replicas]) => {
             Request::Scale { service: key(service), replicas: replicas.parse().ok()? }
         }
-        ("undo", [service]) => Request::Undo { service: key(service), to: None, downgrades: false },
-        ("downgrade", [service]) => Request::Undo { service: key(service), to: None, downgrades: true },
+        ("undo", [service]) => {
+            Request::Undo { service: key(service), to: None, downgrades: Default::default() }
+        }
+        ("downgrade", [service]) => Request::Undo {
+            service: key(service),
+            to: None,
+            downgrades: model::Downgrades::of(&key(service)),
+        },
         ("undo", [service, to]) => Request::Undo {
             service: key(service),
             to: Some(RevisionNumber(to.parse().ok()?)),
-            downgrades: false,
+            downgrades: Default::default(),
         },
         ("restart", [service]) => Request::Restart { service: key(service) },
         ("pause", [service]) => Request::Pause { service: key(service) },

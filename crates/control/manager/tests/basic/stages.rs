@@ -30,7 +30,9 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
         ("promote", [service, flags @ ..]) => {
             Some(Request::Promote { service: key(service), full: flags == ["full"] })
         }
-        ("abort", [service]) => Some(Request::Abort { service: key(service) }),
+        ("abort", [service]) => {
+            Some(Request::Abort { service: key(service), downgrades: Default::default() })
+        }
         _ => None,
     }
 }

@@ -141,6 +141,7 @@ impl Judge<'_> {
     fn way_back(self, release: &Release, part: &ReleasedService) -> Standing {
         match self.state.service(&part.key).filter(|_| part.is_changed()) {
             Some(service) if service.deleting_since.is_some() => Standing::Open,
+            Some(service) if release.has_kept(service) => Standing::Done,
             Some(service) if service.revision == part.revision && self.state.stays_as_script(service) => {
                 Standing::Done
             }

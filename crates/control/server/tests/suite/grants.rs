@@ -190,7 +190,7 @@ async fn after_a_withdrawal_ci_replaces_or_deletes_its_services_but_cannot_retur
     agent.wanted(1).await;
     agent.run_all().await;
     let (mut control, key) = (ci.control(), in_shop("web"));
-    let abort = || ci.sends(v1::AbortRequest { service: key.clone() });
+    let abort = || ci.sends(v1::AbortRequest { service: key.clone(), downgrades: None });
     eventually("the first rollout has completed", || async {
         let status = ci.control().abort(abort()).await.unwrap_err();
         if status.message().contains("has ended") { Ok(()) } else { Err(status) }

@@ -5468,6 +5468,379 @@ impl RiseOf {
         }
     }
 }
+/// One deploy of a project, or of the manifests of one apply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredRelease {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The declared services, and those that use a changed config or secret. Sorted by key.
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<ReleasedService>,
+    #[prost(message, repeated, tag = "3")]
+    pub value_sets: ::prost::alloc::vec::Vec<ReplacedValues>,
+    /// The namespaces that got other settings.
+    #[prost(string, repeated, tag = "4")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The superseded releases whose changes are taken back with its own.
+    #[prost(uint64, repeated, tag = "5")]
+    pub absorbed: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, optional, tag = "6")]
+    pub author: ::core::option::Option<Author>,
+    #[prost(message, optional, tag = "7")]
+    pub options: ::core::option::Option<ReleaseOptions>,
+    #[prost(uint64, tag = "8")]
+    pub started_at_unix_ms: u64,
+    #[prost(enumeration = "ReleaseState", tag = "9")]
+    pub state: i32,
+    /// The beginning of `state`.
+    #[prost(uint64, tag = "10")]
+    pub since_unix_ms: u64,
+    /// The objects that the leader could not take back or prune.
+    #[prost(string, optional, tag = "11")]
+    pub remark: ::core::option::Option<::prost::alloc::string::String>,
+    /// The description of a change by hand, which is no release.
+    #[prost(string, optional, tag = "12")]
+    pub by_hand: ::core::option::Option<::prost::alloc::string::String>,
+    /// Present once the release has reached a manual pause, in which it then stays open.
+    #[prost(uint64, optional, tag = "13")]
+    pub time_after_promotion_ms: ::core::option::Option<u64>,
+    /// The namespaces in which a user has taken it back, while it remains in others.
+    #[prost(string, repeated, tag = "14")]
+    pub undone_in: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseOptions {
+    #[prost(message, optional, tag = "1")]
+    pub commit: ::core::option::Option<release_options::Commit>,
+    /// Present if a failure takes back the whole release.
+    #[prost(message, optional, tag = "2")]
+    pub atomic: ::core::option::Option<release_options::Atomic>,
+}
+/// Nested message and enum types in `ReleaseOptions`.
+pub mod release_options {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Commit {
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
+        /// The committer's time.
+        #[prost(uint64, tag = "2")]
+        pub at_unix_ms: u64,
+        /// The first line of its message.
+        #[prost(string, tag = "3")]
+        pub subject: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Atomic {
+        /// The time for the rollouts, and once more for their way back. With the largest value there is no limit, and the
+        /// leader drops these options from a first release, and from one that changes a service without rollbacks.
+        #[prost(uint64, tag = "1")]
+        pub timeout_ms: u64,
+        /// These objects are deleted after a success.
+        #[prost(message, repeated, tag = "2")]
+        pub pruned_services: ::prost::alloc::vec::Vec<super::ServiceKey>,
+        #[prost(message, repeated, tag = "3")]
+        pub pruned_sets: ::prost::alloc::vec::Vec<super::ValueSetKey>,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleasedService {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ServiceKey>,
+    #[prost(enumeration = "ReleaseChange", tag = "2")]
+    pub change: i32,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    /// The digests by the names of the images. Empty if the service is unchanged.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub images: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The services whose `preDeploy` commands precede its new replicas.
+    #[prost(string, repeated, tag = "6")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "7")]
+    pub failure: ::core::option::Option<ReleaseFailure>,
+    /// The volumes of a created service that did not exist before.
+    #[prost(string, repeated, tag = "8")]
+    pub new_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseFailure {
+    #[prost(enumeration = "FailureKind", tag = "1")]
+    pub kind: i32,
+    /// Continues the name of the service.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The leader's judgement of the last rollout of a service. `crates/shared/model/src/verdict.rs` explains the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Judgement {
+    #[prost(message, optional, tag = "5")]
+    pub doubt: ::core::option::Option<judgement::Doubt>,
+    #[prost(bool, tag = "6")]
+    pub serves: bool,
+    #[prost(oneof = "judgement::Verdict", tags = "1, 2, 3, 4")]
+    pub verdict: ::core::option::Option<judgement::Verdict>,
+}
+/// Nested message and enum types in `Judgement`.
+pub mod judgement {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Plain {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Doubt {
+        #[prost(message, optional, tag = "1")]
+        pub failure: ::core::option::Option<Failure>,
+        #[prost(uint64, tag = "2")]
+        pub patience_ms: u64,
+        #[prost(uint64, optional, tag = "3")]
+        pub arose_at_unix_ms: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Failure {
+        #[prost(enumeration = "Reason", tag = "1")]
+        pub reason: i32,
+        /// Continues the name of the service.
+        #[prost(string, tag = "2")]
+        pub text: ::prost::alloc::string::String,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        Unspecified = 0,
+        RolledBack = 1,
+        Paused = 2,
+        Run = 3,
+        UnknownRun = 4,
+        Hook = 5,
+        Crashes = 6,
+        Upgrade = 7,
+        Late = 8,
+        NoNode = 9,
+        Route = 10,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::RolledBack => "REASON_ROLLED_BACK",
+                Self::Paused => "REASON_PAUSED",
+                Self::Run => "REASON_RUN",
+                Self::UnknownRun => "REASON_UNKNOWN_RUN",
+                Self::Hook => "REASON_HOOK",
+                Self::Crashes => "REASON_CRASHES",
+                Self::Upgrade => "REASON_UPGRADE",
+                Self::Late => "REASON_LATE",
+                Self::NoNode => "REASON_NO_NODE",
+                Self::Route => "REASON_ROUTE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "REASON_ROLLED_BACK" => Some(Self::RolledBack),
+                "REASON_PAUSED" => Some(Self::Paused),
+                "REASON_RUN" => Some(Self::Run),
+                "REASON_UNKNOWN_RUN" => Some(Self::UnknownRun),
+                "REASON_HOOK" => Some(Self::Hook),
+                "REASON_CRASHES" => Some(Self::Crashes),
+                "REASON_UPGRADE" => Some(Self::Upgrade),
+                "REASON_LATE" => Some(Self::Late),
+                "REASON_NO_NODE" => Some(Self::NoNode),
+                "REASON_ROUTE" => Some(Self::Route),
+                _ => None,
+            }
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Verdict {
+        #[prost(message, tag = "1")]
+        Open(Plain),
+        #[prost(message, tag = "2")]
+        Done(Plain),
+        #[prost(message, tag = "3")]
+        AwaitsPromotion(Plain),
+        #[prost(message, tag = "4")]
+        Failed(Failure),
+    }
+}
+/// The services whose older images may start on databases that newer ones have changed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Downgrades {
+    /// All services that have failed.
+    #[prost(bool, tag = "1")]
+    pub failed: bool,
+    /// Further ones, as `name` or `namespace/name`.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A config or secret that a release has changed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacedValues {
+    #[prost(message, optional, tag = "1")]
+    pub set: ::core::option::Option<ValueSetKey>,
+    /// Its content before the release.
+    #[prost(fixed64, tag = "2")]
+    pub earlier: u64,
+}
+/// Requests that a service answers until their new service has been rolled out.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Handover {
+    #[prost(message, optional, tag = "1")]
+    pub from: ::core::option::Option<ServiceKey>,
+    #[prost(message, optional, tag = "2")]
+    pub to: ::core::option::Option<ServiceKey>,
+    /// The generation of `to` whose rollout is awaited.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// The route of `from` meanwhile.
+    #[prost(message, optional, tag = "4")]
+    pub route: ::core::option::Option<Route>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseState {
+    Unspecified = 0,
+    Running = 1,
+    Failing = 2,
+    TakingBack = 3,
+    Succeeded = 4,
+    AwaitsPromotion = 5,
+    Superseded = 6,
+    Failed = 7,
+    TakenBack = 8,
+    Stuck = 9,
+    Undone = 10,
+}
+impl ReleaseState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RELEASE_STATE_UNSPECIFIED",
+            Self::Running => "RELEASE_STATE_RUNNING",
+            Self::Failing => "RELEASE_STATE_FAILING",
+            Self::TakingBack => "RELEASE_STATE_TAKING_BACK",
+            Self::Succeeded => "RELEASE_STATE_SUCCEEDED",
+            Self::AwaitsPromotion => "RELEASE_STATE_AWAITS_PROMOTION",
+            Self::Superseded => "RELEASE_STATE_SUPERSEDED",
+            Self::Failed => "RELEASE_STATE_FAILED",
+            Self::TakenBack => "RELEASE_STATE_TAKEN_BACK",
+            Self::Stuck => "RELEASE_STATE_STUCK",
+            Self::Undone => "RELEASE_STATE_UNDONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RELEASE_STATE_RUNNING" => Some(Self::Running),
+            "RELEASE_STATE_FAILING" => Some(Self::Failing),
+            "RELEASE_STATE_TAKING_BACK" => Some(Self::TakingBack),
+            "RELEASE_STATE_SUCCEEDED" => Some(Self::Succeeded),
+            "RELEASE_STATE_AWAITS_PROMOTION" => Some(Self::AwaitsPromotion),
+            "RELEASE_STATE_SUPERSEDED" => Some(Self::Superseded),
+            "RELEASE_STATE_FAILED" => Some(Self::Failed),
+            "RELEASE_STATE_TAKEN_BACK" => Some(Self::TakenBack),
+            "RELEASE_STATE_STUCK" => Some(Self::Stuck),
+            "RELEASE_STATE_UNDONE" => Some(Self::Undone),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseChange {
+    Unspecified = 0,
+    Created = 1,
+    Changed = 2,
+    Unchanged = 3,
+    /// The service is unchanged, and did not serve before.
+    AlreadyDown = 4,
+}
+impl ReleaseChange {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RELEASE_CHANGE_UNSPECIFIED",
+            Self::Created => "RELEASE_CHANGE_CREATED",
+            Self::Changed => "RELEASE_CHANGE_CHANGED",
+            Self::Unchanged => "RELEASE_CHANGE_UNCHANGED",
+            Self::AlreadyDown => "RELEASE_CHANGE_ALREADY_DOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_CHANGE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RELEASE_CHANGE_CREATED" => Some(Self::Created),
+            "RELEASE_CHANGE_CHANGED" => Some(Self::Changed),
+            "RELEASE_CHANGE_UNCHANGED" => Some(Self::Unchanged),
+            "RELEASE_CHANGE_ALREADY_DOWN" => Some(Self::AlreadyDown),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FailureKind {
+    Unspecified = 0,
+    RolledBack = 1,
+    Paused = 2,
+    Late = 3,
+    Unplaceable = 4,
+    Route = 5,
+}
+impl FailureKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAILURE_KIND_UNSPECIFIED",
+            Self::RolledBack => "FAILURE_KIND_ROLLED_BACK",
+            Self::Paused => "FAILURE_KIND_PAUSED",
+            Self::Late => "FAILURE_KIND_LATE",
+            Self::Unplaceable => "FAILURE_KIND_UNPLACEABLE",
+            Self::Route => "FAILURE_KIND_ROUTE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAILURE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAILURE_KIND_ROLLED_BACK" => Some(Self::RolledBack),
+            "FAILURE_KIND_PAUSED" => Some(Self::Paused),
+            "FAILURE_KIND_LATE" => Some(Self::Late),
+            "FAILURE_KIND_UNPLACEABLE" => Some(Self::Unplaceable),
+            "FAILURE_KIND_ROUTE" => Some(Self::Route),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRoutesRequest {
     /// Empty: all.
@@ -5796,6 +6169,8 @@ pub struct PromoteResponse {
 pub struct AbortRequest {
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<ServiceKey>,
+    #[prost(message, optional, tag = "2")]
+    pub downgrades: ::core::option::Option<Downgrades>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbortResponse {
@@ -7568,369 +7943,6 @@ impl NoticeEvent {
             "NOTICE_EVENT_ENDED" => Some(Self::Ended),
             "NOTICE_EVENT_DEPLOYED" => Some(Self::Deployed),
             "NOTICE_EVENT_TEST" => Some(Self::Test),
-            _ => None,
-        }
-    }
-}
-/// One deploy of a project, or of the manifests of one apply.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct StoredRelease {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// The declared services, and those that use a changed config or secret. Sorted by key.
-    #[prost(message, repeated, tag = "2")]
-    pub services: ::prost::alloc::vec::Vec<ReleasedService>,
-    #[prost(message, repeated, tag = "3")]
-    pub value_sets: ::prost::alloc::vec::Vec<ReplacedValues>,
-    /// The namespaces that got other settings.
-    #[prost(string, repeated, tag = "4")]
-    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The superseded releases whose changes are taken back with its own.
-    #[prost(uint64, repeated, tag = "5")]
-    pub absorbed: ::prost::alloc::vec::Vec<u64>,
-    #[prost(message, optional, tag = "6")]
-    pub author: ::core::option::Option<Author>,
-    #[prost(message, optional, tag = "7")]
-    pub options: ::core::option::Option<ReleaseOptions>,
-    #[prost(uint64, tag = "8")]
-    pub started_at_unix_ms: u64,
-    #[prost(enumeration = "ReleaseState", tag = "9")]
-    pub state: i32,
-    /// The beginning of `state`.
-    #[prost(uint64, tag = "10")]
-    pub since_unix_ms: u64,
-    /// The objects that the leader could not take back or prune.
-    #[prost(string, optional, tag = "11")]
-    pub remark: ::core::option::Option<::prost::alloc::string::String>,
-    /// The description of a change by hand, which is no release.
-    #[prost(string, optional, tag = "12")]
-    pub by_hand: ::core::option::Option<::prost::alloc::string::String>,
-    /// Present once the release has reached a manual pause, in which it then stays open.
-    #[prost(uint64, optional, tag = "13")]
-    pub time_after_promotion_ms: ::core::option::Option<u64>,
-    /// The namespaces in which a user has taken it back, while it remains in others.
-    #[prost(string, repeated, tag = "14")]
-    pub undone_in: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReleaseOptions {
-    #[prost(message, optional, tag = "1")]
-    pub commit: ::core::option::Option<release_options::Commit>,
-    /// Present if a failure takes back the whole release.
-    #[prost(message, optional, tag = "2")]
-    pub atomic: ::core::option::Option<release_options::Atomic>,
-}
-/// Nested message and enum types in `ReleaseOptions`.
-pub mod release_options {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Commit {
-        #[prost(string, tag = "1")]
-        pub id: ::prost::alloc::string::String,
-        /// The committer's time.
-        #[prost(uint64, tag = "2")]
-        pub at_unix_ms: u64,
-        /// The first line of its message.
-        #[prost(string, tag = "3")]
-        pub subject: ::prost::alloc::string::String,
-    }
-    #[derive(Clone, PartialEq, ::prost::Message)]
-    pub struct Atomic {
-        /// The time for the rollouts, and once more for their way back. With the largest value there is no limit, and the
-        /// leader drops these options from a first release, and from one that changes a service without rollbacks.
-        #[prost(uint64, tag = "1")]
-        pub timeout_ms: u64,
-        /// These objects are deleted after a success.
-        #[prost(message, repeated, tag = "2")]
-        pub pruned_services: ::prost::alloc::vec::Vec<super::ServiceKey>,
-        #[prost(message, repeated, tag = "3")]
-        pub pruned_sets: ::prost::alloc::vec::Vec<super::ValueSetKey>,
-    }
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReleasedService {
-    #[prost(message, optional, tag = "1")]
-    pub key: ::core::option::Option<ServiceKey>,
-    #[prost(enumeration = "ReleaseChange", tag = "2")]
-    pub change: i32,
-    #[prost(uint64, tag = "3")]
-    pub generation: u64,
-    #[prost(uint64, tag = "4")]
-    pub revision: u64,
-    /// The digests by the names of the images. Empty if the service is unchanged.
-    #[prost(btree_map = "string, string", tag = "5")]
-    pub images: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// The services whose `preDeploy` commands precede its new replicas.
-    #[prost(string, repeated, tag = "6")]
-    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(message, optional, tag = "7")]
-    pub failure: ::core::option::Option<ReleaseFailure>,
-    /// The volumes of a created service that did not exist before.
-    #[prost(string, repeated, tag = "8")]
-    pub new_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReleaseFailure {
-    #[prost(enumeration = "FailureKind", tag = "1")]
-    pub kind: i32,
-    /// Continues the name of the service.
-    #[prost(string, tag = "2")]
-    pub reason: ::prost::alloc::string::String,
-}
-/// The leader's judgement of the last rollout of a service. `crates/shared/model/src/verdict.rs` explains the fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Judgement {
-    #[prost(message, optional, tag = "5")]
-    pub doubt: ::core::option::Option<judgement::Doubt>,
-    #[prost(bool, tag = "6")]
-    pub serves: bool,
-    #[prost(oneof = "judgement::Verdict", tags = "1, 2, 3, 4")]
-    pub verdict: ::core::option::Option<judgement::Verdict>,
-}
-/// Nested message and enum types in `Judgement`.
-pub mod judgement {
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Plain {}
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Doubt {
-        #[prost(message, optional, tag = "1")]
-        pub failure: ::core::option::Option<Failure>,
-        #[prost(uint64, tag = "2")]
-        pub patience_ms: u64,
-        #[prost(uint64, optional, tag = "3")]
-        pub arose_at_unix_ms: ::core::option::Option<u64>,
-    }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Failure {
-        #[prost(enumeration = "Reason", tag = "1")]
-        pub reason: i32,
-        /// Continues the name of the service.
-        #[prost(string, tag = "2")]
-        pub text: ::prost::alloc::string::String,
-    }
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Reason {
-        Unspecified = 0,
-        RolledBack = 1,
-        Paused = 2,
-        Run = 3,
-        UnknownRun = 4,
-        Hook = 5,
-        Crashes = 6,
-        Upgrade = 7,
-        Late = 8,
-        NoNode = 9,
-        Route = 10,
-    }
-    impl Reason {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "REASON_UNSPECIFIED",
-                Self::RolledBack => "REASON_ROLLED_BACK",
-                Self::Paused => "REASON_PAUSED",
-                Self::Run => "REASON_RUN",
-                Self::UnknownRun => "REASON_UNKNOWN_RUN",
-                Self::Hook => "REASON_HOOK",
-                Self::Crashes => "REASON_CRASHES",
-                Self::Upgrade => "REASON_UPGRADE",
-                Self::Late => "REASON_LATE",
-                Self::NoNode => "REASON_NO_NODE",
-                Self::Route => "REASON_ROUTE",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
-                "REASON_ROLLED_BACK" => Some(Self::RolledBack),
-                "REASON_PAUSED" => Some(Self::Paused),
-                "REASON_RUN" => Some(Self::Run),
-                "REASON_UNKNOWN_RUN" => Some(Self::UnknownRun),
-                "REASON_HOOK" => Some(Self::Hook),
-                "REASON_CRASHES" => Some(Self::Crashes),
-                "REASON_UPGRADE" => Some(Self::Upgrade),
-                "REASON_LATE" => Some(Self::Late),
-                "REASON_NO_NODE" => Some(Self::NoNode),
-                "REASON_ROUTE" => Some(Self::Route),
-                _ => None,
-            }
-        }
-    }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Verdict {
-        #[prost(message, tag = "1")]
-        Open(Plain),
-        #[prost(message, tag = "2")]
-        Done(Plain),
-        #[prost(message, tag = "3")]
-        AwaitsPromotion(Plain),
-        #[prost(message, tag = "4")]
-        Failed(Failure),
-    }
-}
-/// A config or secret that a release has changed.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReplacedValues {
-    #[prost(message, optional, tag = "1")]
-    pub set: ::core::option::Option<ValueSetKey>,
-    /// Its content before the release.
-    #[prost(fixed64, tag = "2")]
-    pub earlier: u64,
-}
-/// Requests that a service answers until their new service has been rolled out.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Handover {
-    #[prost(message, optional, tag = "1")]
-    pub from: ::core::option::Option<ServiceKey>,
-    #[prost(message, optional, tag = "2")]
-    pub to: ::core::option::Option<ServiceKey>,
-    /// The generation of `to` whose rollout is awaited.
-    #[prost(uint64, tag = "3")]
-    pub generation: u64,
-    /// The route of `from` meanwhile.
-    #[prost(message, optional, tag = "4")]
-    pub route: ::core::option::Option<Route>,
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum ReleaseState {
-    Unspecified = 0,
-    Running = 1,
-    Failing = 2,
-    TakingBack = 3,
-    Succeeded = 4,
-    AwaitsPromotion = 5,
-    Superseded = 6,
-    Failed = 7,
-    TakenBack = 8,
-    Stuck = 9,
-    Undone = 10,
-}
-impl ReleaseState {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "RELEASE_STATE_UNSPECIFIED",
-            Self::Running => "RELEASE_STATE_RUNNING",
-            Self::Failing => "RELEASE_STATE_FAILING",
-            Self::TakingBack => "RELEASE_STATE_TAKING_BACK",
-            Self::Succeeded => "RELEASE_STATE_SUCCEEDED",
-            Self::AwaitsPromotion => "RELEASE_STATE_AWAITS_PROMOTION",
-            Self::Superseded => "RELEASE_STATE_SUPERSEDED",
-            Self::Failed => "RELEASE_STATE_FAILED",
-            Self::TakenBack => "RELEASE_STATE_TAKEN_BACK",
-            Self::Stuck => "RELEASE_STATE_STUCK",
-            Self::Undone => "RELEASE_STATE_UNDONE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "RELEASE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
-            "RELEASE_STATE_RUNNING" => Some(Self::Running),
-            "RELEASE_STATE_FAILING" => Some(Self::Failing),
-            "RELEASE_STATE_TAKING_BACK" => Some(Self::TakingBack),
-            "RELEASE_STATE_SUCCEEDED" => Some(Self::Succeeded),
-            "RELEASE_STATE_AWAITS_PROMOTION" => Some(Self::AwaitsPromotion),
-            "RELEASE_STATE_SUPERSEDED" => Some(Self::Superseded),
-            "RELEASE_STATE_FAILED" => Some(Self::Failed),
-            "RELEASE_STATE_TAKEN_BACK" => Some(Self::TakenBack),
-            "RELEASE_STATE_STUCK" => Some(Self::Stuck),
-            "RELEASE_STATE_UNDONE" => Some(Self::Undone),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum ReleaseChange {
-    Unspecified = 0,
-    Created = 1,
-    Changed = 2,
-    Unchanged = 3,
-    /// The service is unchanged, and did not serve before.
-    AlreadyDown = 4,
-}
-impl ReleaseChange {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "RELEASE_CHANGE_UNSPECIFIED",
-            Self::Created => "RELEASE_CHANGE_CREATED",
-            Self::Changed => "RELEASE_CHANGE_CHANGED",
-            Self::Unchanged => "RELEASE_CHANGE_UNCHANGED",
-            Self::AlreadyDown => "RELEASE_CHANGE_ALREADY_DOWN",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "RELEASE_CHANGE_UNSPECIFIED" => Some(Self::Unspecified),
-            "RELEASE_CHANGE_CREATED" => Some(Self::Created),
-            "RELEASE_CHANGE_CHANGED" => Some(Self::Changed),
-            "RELEASE_CHANGE_UNCHANGED" => Some(Self::Unchanged),
-            "RELEASE_CHANGE_ALREADY_DOWN" => Some(Self::AlreadyDown),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum FailureKind {
-    Unspecified = 0,
-    RolledBack = 1,
-    Paused = 2,
-    Late = 3,
-    Unplaceable = 4,
-    Route = 5,
-}
-impl FailureKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "FAILURE_KIND_UNSPECIFIED",
-            Self::RolledBack => "FAILURE_KIND_ROLLED_BACK",
-            Self::Paused => "FAILURE_KIND_PAUSED",
-            Self::Late => "FAILURE_KIND_LATE",
-            Self::Unplaceable => "FAILURE_KIND_UNPLACEABLE",
-            Self::Route => "FAILURE_KIND_ROUTE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "FAILURE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "FAILURE_KIND_ROLLED_BACK" => Some(Self::RolledBack),
-            "FAILURE_KIND_PAUSED" => Some(Self::Paused),
-            "FAILURE_KIND_LATE" => Some(Self::Late),
-            "FAILURE_KIND_UNPLACEABLE" => Some(Self::Unplaceable),
-            "FAILURE_KIND_ROUTE" => Some(Self::Route),
             _ => None,
         }
     }
@@ -10009,6 +10021,8 @@ pub struct ApplyRequest {
     /// commit to one of its services.
     #[prost(uint64, optional, tag = "9")]
     pub newest_known_release: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "10")]
+    pub downgrades: ::core::option::Option<Downgrades>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NamespaceDeclaration {
@@ -10395,16 +10409,18 @@ pub struct UndoRequest {
     /// Takes back a whole apply in the service's namespace instead.
     #[prost(message, optional, tag = "3")]
     pub release: ::core::option::Option<UndoRelease>,
-    /// Without `release`: allows an older image to start on data that a newer one has written.
+    /// Clients of version 0.5 send this in place of `downgrades` for `service`.
     #[prost(bool, tag = "4")]
     pub downgrade: bool,
+    #[prost(message, optional, tag = "5")]
+    pub downgrades: ::core::option::Option<Downgrades>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UndoRelease {
     /// Absent: the last one that has changed the service.
     #[prost(uint64, optional, tag = "1")]
     pub number: ::core::option::Option<u64>,
-    /// Allows older images to start on data that newer ones have written.
+    /// See `UndoRequest.downgrade`.
     #[prost(bool, tag = "2")]
     pub downgrade: bool,
     /// The release counts as failed, and the leader watches its way back.
@@ -10423,6 +10439,9 @@ pub struct UndoResponse {
     /// The changes for `release`. Deleted services have no outcome.
     #[prost(message, optional, tag = "3")]
     pub release: ::core::option::Option<ApplyResponse>,
+    /// The services of `release` that keep their revisions, because of their databases.
+    #[prost(message, repeated, tag = "4")]
+    pub kept: ::prost::alloc::vec::Vec<ServiceKey>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartRequest {
@@ -11228,6 +11247,8 @@ pub enum Reason {
     LimitExceeded = 20,
     /// The role `ci` needs a grant that the namespace lacks.
     NotGranted = 21,
+    /// An older image would start on a database that a newer one has changed. The holders are those services.
+    NeedsDowngrade = 22,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -11257,6 +11278,7 @@ impl Reason {
             Self::RunActive => "REASON_RUN_ACTIVE",
             Self::LimitExceeded => "REASON_LIMIT_EXCEEDED",
             Self::NotGranted => "REASON_NOT_GRANTED",
+            Self::NeedsDowngrade => "REASON_NEEDS_DOWNGRADE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -11283,6 +11305,7 @@ impl Reason {
             "REASON_RUN_ACTIVE" => Some(Self::RunActive),
             "REASON_LIMIT_EXCEEDED" => Some(Self::LimitExceeded),
             "REASON_NOT_GRANTED" => Some(Self::NotGranted),
+            "REASON_NEEDS_DOWNGRADE" => Some(Self::NeedsDowngrade),
             _ => None,
         }
     }

@@ -79,6 +79,13 @@ impl Atomicity {
     }
 }
 
+#[derive(Clone, Debug, Default, ClapArgs)]
+pub struct Downgrade {
+    /// Start older images on databases that newer ones have changed: for failed services, and for those that you name
+    #[arg(long, value_name = "SERVICE,...", require_equals = true, num_args = 0.., value_delimiter = ',')]
+    pub downgrade: Option<Vec<String>>,
+}
+
 /// Values for the variables in manifests and Compose files.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub struct Variables {
@@ -140,6 +147,8 @@ pub struct Apply {
     pub dry_run: bool,
     #[command(flatten)]
     pub atomicity: Atomicity,
+    #[command(flatten)]
+    pub downgrade: Downgrade,
     /// Deploy nothing if a newer Git commit is deployed (exit code 7)
     #[arg(long)]
     pub refuse_older: bool,
@@ -431,9 +440,8 @@ Examples:
         /// Take back the whole apply that last changed the service or namespace: services, settings, configs and secrets
         #[arg(long, value_name = "N", require_equals = true, conflicts_with = "to")]
         release: Option<Option<u64>>,
-        /// Let older images start on data that newer ones have written
-        #[arg(long)]
-        downgrade: bool,
+        #[command(flatten)]
+        downgrade: Downgrade,
         #[command(flatten)]
         waiting: Waiting,
     },
@@ -471,6 +479,8 @@ Examples:
         /// End a whole release: that with this number, or else the last one
         #[arg(long, value_name = "N", require_equals = true)]
         release: Option<Option<u64>>,
+        #[command(flatten)]
+        downgrade: Downgrade,
         #[command(flatten)]
         waiting: Waiting,
     },

@@ -34,6 +34,8 @@ The next `wharf apply` replaces the change, unless the manifest contains it too.
         #[command(flatten)]
         changes: Changes,
         #[command(flatten)]
+        downgrade: crate::args::Downgrade,
+        #[command(flatten)]
         waiting: Waiting,
     },
     /// Set or remove environment variables of a service
@@ -94,6 +96,8 @@ pub struct Edit {
     /// Service, such as web or shop/web, or config/NAME
     #[arg(value_name = "TARGET", required = true, num_args = 1..=2, add = completion::objects())]
     words: Vec<String>,
+    #[command(flatten)]
+    pub downgrade: crate::args::Downgrade,
     #[command(flatten)]
     pub waiting: Waiting,
 }

@@ -58,8 +58,8 @@ pub use self::{
     audit::Audit,
     block::Block,
     change::{
-        Apply, Atomicity, Delete, Diff, Ending, Images, ManifestFiles, ReleaseOutput, Restart, Rm, Rollout,
-        Scale, Subfolders, Variables, Waiting,
+        Apply, Atomicity, Delete, Diff, Downgrade, Ending, Images, ManifestFiles, ReleaseOutput, Restart, Rm,
+        Rollout, Scale, Subfolders, Variables, Waiting,
     },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE, read_locator},

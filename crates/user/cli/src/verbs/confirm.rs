@@ -2,11 +2,12 @@
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
-use client::text::one_line;
+use client::{Client, text::one_line};
 use deploy_planner::Question;
+use model::{Downgrades, ServiceKey};
 
 use crate::{
-    args::Consent,
+    args::{Consent, Downgrade},
     exit::{Failure, OrFail as _},
     output::report,
 };
@@ -32,6 +33,21 @@ pub(super) fn agrees(question: &str) -> Result<bool, Failure> {
 /// Whether a person can answer questions, and has not declined them.
 pub(super) fn is_asked(consent: Consent) -> bool {
     !consent.yes && stdin().is_terminal()
+}
+
+/// Gives a client the consent of `--downgrade`, which also covers the services that its command has `named`. With `asks`,
+/// a person on a terminal can give more.
+pub(super) fn allow_downgrades<'a>(
+    client: &mut Client,
+    option: &Downgrade,
+    named: impl IntoIterator<Item = &'a ServiceKey>,
+    asks: bool,
+) {
+    if let Some(services) = option.downgrade.clone() {
+        client.downgrades.given = Downgrades { failed: true, services };
+        named.into_iter().for_each(|service| client.downgrades.given.add(service));
+    }
+    client.downgrades.ask = asks.then_some(|question| agrees(question).unwrap_or(false));
 }
 
 /// States a danger on a terminal, and fails unless the user accepts it. Scripts go on without a question.

@@ -24,6 +24,7 @@ pub(super) struct Input {
     pub(super) to: Option<String>,
     pub(super) release: Option<String>,
     pub(super) full: Option<String>,
+    pub(super) downgrade: Option<String>,
     pub(super) run: Option<String>,
     pub(super) backup: Option<String>,
     /// In minutes.

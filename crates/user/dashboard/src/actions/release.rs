@@ -3,7 +3,7 @@
 use client::{
     Client, Error,
     query::{self, StatusQuery},
-    releases::{ended_by_abort, service_to_undo},
+    releases::{KEPT, ended_by_abort, service_to_undo},
     status::{ClusterStatus, decoded},
 };
 use model::{Name, Release, ServiceKey, ServiceSpec, ValueSetKey, listing::first_few};
@@ -19,12 +19,19 @@ pub(super) async fn propose(client: &mut Client, namespace: &Name, input: &Input
     let status = query::status(client, StatusQuery::namespace(namespace).with_history()).await?;
     let release = input.release.as_ref().and_then(|number| status.release(number.parse().ok()?));
     let release = release.ok_or_else(|| not_found(Error::new(format!("{namespace} has no such release"))))?;
+    let plan = plan(client, &status, namespace, release).await.map_err(|error| explained(&error));
+    // The command has the downgrades, so a confirmation covers only those that its page has shown.
+    let command = plan.as_ref().ok().map(Plan::command);
     Ok(Proposal {
         title: format!("Undo release {} of {namespace}", release.number),
         page: urls::release(release),
-        state: fingerprint((release.is_back_in(namespace), status.releases.last().map(|last| last.number))),
+        state: fingerprint((
+            release.is_back_in(namespace),
+            status.releases.last().map(|last| last.number),
+            command,
+        )),
         controls: None,
-        plan: plan(client, &status, namespace, release).await.map_err(|error| explained(&error)),
+        plan,
     })
 }
 
@@ -40,20 +47,34 @@ async fn plan(
     }
     let service = service_to_undo(status, namespace, Some(number))?;
     let mut effect = Effect::default();
-    add_dry_run(client, &service, number, None, &mut effect).await?;
+    let downgraded = match add_dry_run(client, request(&service, number, &[], true), None, &mut effect).await
+    {
+        Err(refusal) if refusal.reason == Some(v1::Reason::NeedsDowngrade) => {
+            add_dry_run(client, request(&service, number, &refusal.holders, true), None, &mut effect).await?;
+            refusal.holders
+        }
+        result => result.map(|()| Vec::new())?,
+    };
+    let danger = |key| {
+        format!(
+            "The newer image of {key} may have changed its database. The older one may fail on it, or damage it."
+        )
+    };
+    effect.warnings.extend(downgraded.iter().map(danger));
+    let names = Vec::from_iter(downgraded.iter().map(|key| key.name.as_str()));
+    let option = (!names.is_empty()).then(|| format!("--downgrade={}", names.join(",")));
     effect.sentences.push("Data and migrations are not undone.".to_owned());
     let others =
         release.parts_to_undo().into_iter().map(|part| &part.key.namespace).filter(|it| *it != namespace);
     effect
         .warnings
         .extend(others.map(|other| format!("The release stays in {other}, which needs its own undo.")));
+    let words = ["rollout", "undo", &format!("--release={number}"), "-n", namespace.as_str()];
     Ok(Plan {
         effect,
-        arguments: ["rollout", "undo", &format!("--release={number}"), "-n", namespace.as_str()]
-            .map(str::to_owned)
-            .into(),
-        button: format!("Undo release {number}"),
-        request: Request::Undo(request(&service, number, false)),
+        button: format!("{} release {number}", if option.is_some() { "Downgrade, and undo" } else { "Undo" }),
+        arguments: words.map(str::to_owned).into_iter().chain(option).collect(),
+        request: Request::Undo(request(&service, number, &downgraded, false)),
     })
 }
 
@@ -71,7 +92,8 @@ pub(super) async fn add_to_abort(
         effect.warnings.push(format!("This takes back all of release {}, also {names}.", release.number));
     }
     for part in release.parts_to_undo() {
-        let result = add_dry_run(client, &part.key, release.number, Some(aborted), effect).await;
+        let result =
+            add_dry_run(client, request(&part.key, release.number, &[], true), Some(aborted), effect).await;
         // The leader also takes back the namespaces that this user may only read.
         if let Some(refusal) = result.err().filter(|it| !it.is_denied) {
             effect.warnings.push(format!("The release may get stuck: {}", explained(&refusal)));
@@ -80,15 +102,18 @@ pub(super) async fn add_to_abort(
     Ok(())
 }
 
-/// Describes each object that the undo changes in the namespace of `named`, except a service that is `described`.
+/// Describes each object that the dry run of an undo changes, except a service that is `described`.
 async fn add_dry_run(
     client: &mut Client,
-    named: &ServiceKey,
-    number: u64,
+    dry_run: v1::UndoRequest,
     described: Option<&ServiceKey>,
     effect: &mut Effect,
 ) -> Result<(), Error> {
-    let answer = client.undo(request(named, number, true)).await?.into_inner().release.unwrap_or_default();
+    let v1::UndoResponse { release, kept, .. } = client.undo(dry_run).await?.into_inner();
+    for key in kept {
+        effect.warnings.push(format!("{} {KEPT}.", decoded(ServiceKey::try_from(key))?));
+    }
+    let answer = release.unwrap_or_default();
     for result in answer.results {
         let (outcome, revision) = (result.outcome(), result.revision);
         let key = decoded(ServiceKey::try_from(result.service.unwrap_or_default()))?;
@@ -107,7 +132,10 @@ async fn add_dry_run(
     Ok(())
 }
 
-fn request(service: &ServiceKey, number: u64, dry_run: bool) -> v1::UndoRequest {
-    let release = v1::UndoRelease { number: Some(number), dry_run, ..Default::default() };
-    v1::UndoRequest { service: Some(service.into()), release: Some(release), ..Default::default() }
+fn request(service: &ServiceKey, number: u64, downgraded: &[ServiceKey], dry_run: bool) -> v1::UndoRequest {
+    let release = Some(v1::UndoRelease { number: Some(number), dry_run, ..Default::default() });
+    let mut downgrades = model::Downgrades::default();
+    downgraded.iter().for_each(|key| downgrades.add(key));
+    let downgrades = Some((&downgrades).into());
+    v1::UndoRequest { service: Some(service.into()), release, downgrades, ..Default::default() }
 }

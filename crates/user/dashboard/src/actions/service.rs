@@ -77,6 +77,8 @@ fn plan(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Result<Plan, S
         Plan { arguments: line.split_whitespace().map(str::to_owned).collect(), button, effect, request }
     };
     let label = verb.label().to_owned();
+    let downgrades = input.downgrade.as_ref().map(|_| v1::Downgrades::from(&model::Downgrades::of(key)));
+    let downgrade = if downgrades.is_some() { "--downgrade" } else { "" };
     Ok(match verb {
         ServiceVerb::Scale => {
             let replicas = number(&replicas(found, input), "the replicas", 0..=MAX_REPLICAS)?;
@@ -94,11 +96,18 @@ fn plan(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Result<Plan, S
             let request = Request::Undo(v1::UndoRequest {
                 service,
                 to_revision: Some(to.number.0),
+                downgrades,
                 ..Default::default()
             });
             let verb = if to.number == found.service.revision { "Keep" } else { "Go to" };
             let button = format!("{verb} revision {}", to.number);
-            plan("rollout undo", &format!("--to {}", to.number), button, effects::undo(found, to), request)
+            plan(
+                "rollout undo",
+                &format!("--to {} {downgrade}", to.number),
+                button,
+                effects::undo(found, to),
+                request,
+            )
         }
         ServiceVerb::Pause => plan(
             "rollout pause",
@@ -121,8 +130,8 @@ fn plan(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Result<Plan, S
             plan("rollout promote", "", label, effects::promote(found)?, request)
         }
         ServiceVerb::Abort => {
-            let request = Request::Abort(v1::AbortRequest { service });
-            plan("rollout abort", "", "Abort the rollout".to_owned(), effects::abort(found), request)
+            let request = Request::Abort(v1::AbortRequest { service, downgrades });
+            plan("rollout abort", downgrade, "Abort the rollout".to_owned(), effects::abort(found), request)
         }
         ServiceVerb::Run => {
             plan("job run", "", "Start a run".to_owned(), effects::run(found), Request::StartRun(key.into()))
@@ -147,7 +156,16 @@ fn undo_target(found: &ServiceView, input: &Input) -> Option<RevisionNumber> {
 }
 
 fn controls(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Option<Html> {
+    let downgrade = found.service.spec.template.mounts().any(model::Mount::keeps_writes).then(|| {
+        html! {
+            label.check {
+                input name="downgrade" type="checkbox" checked[input.downgrade.is_some()];
+                "Start the older image even if the newer one has changed a database (--downgrade)"
+            }
+        }
+    });
     match verb {
+        ServiceVerb::Abort => downgrade,
         ServiceVerb::Scale => Some(html! {
             label {
                 "Replicas" input name="replicas" type="number" min="0" max=(MAX_REPLICAS) required
@@ -167,6 +185,7 @@ fn controls(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Option<Htm
                     }
                 }
             }
+            @if let Some(downgrade) = downgrade { (downgrade) }
         }),
         ServiceVerb::Promote => Some(html! {
             label.check {
@@ -176,7 +195,6 @@ fn controls(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Option<Htm
         ServiceVerb::Restart
         | ServiceVerb::Pause
         | ServiceVerb::Resume
-        | ServiceVerb::Abort
         | ServiceVerb::Run
         | ServiceVerb::Cancel => None,
     }

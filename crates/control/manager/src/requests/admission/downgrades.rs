@@ -1,23 +1,42 @@
-//! Refuses a deploy, an undo or an abort that starts an older image on data that a newer one may have changed.
+//! Refuses a deploy, an undo or an abort that starts an older image on a database that a newer one may have changed.
 //!
 //! An image is older if an earlier revision had it. Others cannot be compared.
 
 use std::sync::Arc;
 
-use model::{ReplicaTemplate, Revision, Service, ServiceKey};
+use model::{Downgrades, ObjectKey, ReplicaTemplate, Revision, Service, ServiceKey};
 use store::{ReportedCopies, State};
 
-use crate::{DataError, RequestError};
+use crate::{Codec, DataError, Manager, RequestError, requests::Change};
 
-pub(super) fn check(copies: ReportedCopies<'_>, after: &State, key: &ServiceKey) -> Result<(), RequestError> {
-    let before = copies.state;
-    let Some((old, new)) = before.service(key).zip(after.service(key)) else { return Ok(()) };
+impl<C: Codec> Manager<C> {
+    /// The undo of a release has made its own decision about each service.
+    pub(super) fn check_downgrades(&self, change: &Change, after: &State) -> Result<(), RequestError> {
+        let keys = change.objects.iter().filter_map(|(key, _)| ObjectKey::as_service(key));
+        let is_refused = |service: &&Arc<Service>| {
+            gets_older_image(self.proposed_copies(), after, service)
+                && !self.may_downgrade(&change.downgrades, service)
+        };
+        let services = keys.filter(|_| !change.is_undo).filter_map(|key| self.proposed_state().service(key));
+        let refused: Vec<ServiceKey> =
+            services.filter(is_refused).map(|service| service.key.clone()).collect();
+        if refused.is_empty() { Ok(()) } else { Err(DataError::NeedsDowngrade(refused).into()) }
+    }
+
+    pub(crate) fn may_downgrade(&self, downgrades: &Downgrades, service: &Service) -> bool {
+        downgrades.names(&service.key) || downgrades.failed && self.proposed_state().has_failed(service)
+    }
+}
+
+fn gets_older_image(copies: ReportedCopies<'_>, after: &State, old: &Service) -> bool {
+    let (before, key) = (copies.state, &old.key);
+    let Some(new) = after.service(key) else { return false };
     let Some((present, next)) = before.target_template(old).zip(after.target_template(new)) else {
-        return Ok(());
+        return false;
     };
     // During the stages of a rollout, the older image has never left the data.
     if old.revision == new.revision || store::baseline(old).is_some() {
-        return Ok(());
+        return false;
     }
     let with_images_of = |template: &ReplicaTemplate| {
         let is_like =
@@ -26,14 +45,8 @@ pub(super) fn check(copies: ReportedCopies<'_>, after: &State, key: &ServiceKey)
     };
     let first = with_images_of(present).first().map(|it| it.number);
     let same = with_images_of(next);
-    let Some(earlier) = same.last().filter(|_| Some(same[0].number) < first) else { return Ok(()) };
+    let Some(earlier) = same.last().filter(|_| Some(same[0].number) < first) else { return false };
     // The new file may allow it.
     let service = Service { spec: new.spec.clone(), ..Service::clone(old) };
-    let Some(mount) = copies.newer_data(&service, earlier) else { return Ok(()) };
-    Err(DataError::OlderImage {
-        service: key.clone(),
-        path: mount.target().to_owned(),
-        revision: earlier.number,
-    }
-    .into())
+    copies.newer_data(&service, earlier).is_some()
 }

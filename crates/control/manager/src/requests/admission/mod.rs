@@ -122,10 +122,7 @@ impl<C: Codec> Manager<C> {
             self.check_route_secrets(states, change),
             declared.iter().try_for_each(|key| self.check_logs(states, key)),
             services.clone().try_for_each(|service| check_remaining(self.proposed_copies(), after, service)),
-            services
-                .clone()
-                .filter(|_| !change.is_undo && !change.downgrades)
-                .try_for_each(|service| downgrades::check(self.proposed_copies(), after, service)),
+            self.check_downgrades(change, after),
             sharing::check_sharing(states, services),
             limits::check(states, keys.map(ObjectKey::namespace).chain(&change.grows)),
             platforms::check_global(states, declared),

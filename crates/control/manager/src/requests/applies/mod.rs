@@ -74,6 +74,7 @@ impl<C: Codec> Manager<C> {
     ) -> Result<Apply, RequestError> {
         let built = images.built(&declaration)?;
         let ServiceDeclaration {
+            downgrades: _,
             key: service,
             labels,
             annotations,

@@ -2,16 +2,13 @@
 //!
 //! The first failure decides an atomic release, and it is taken back in the same step. The exception is a service whose
 //! new image has started on its data: its own rollback may still clear the way, so the release awaits its result. All other
-//! rollouts are paused meanwhile, and stay so if the release cannot be taken back.
+//! rollouts are paused meanwhile. Then all services return that can. The release is stuck if a failed one cannot.
 
-use model::{
-    Millis, ObjectKey, PauseCause, Release, ReleaseState, ReleasedService, RolloutPhase, Timestamp,
-    listing::first_few,
-};
+use model::{Millis, ObjectKey, PauseCause, Release, ReleaseState, RolloutPhase, Timestamp};
 use orchestrator::{Judge, Standing};
 use store::{Command, State, Step, VolumeChange};
 
-use super::data::created_volumes;
+use super::{data::created_volumes, remarks};
 use crate::{
     Codec, Manager, RequestError,
     log::proposals::Origin,
@@ -143,17 +140,21 @@ impl<C: Codec> Manager<C> {
 
     fn take_back(&self, release: &Release, now: Timestamp) -> Vec<Command> {
         let change = self.take_back_change(now, release).and_then(|change| self.admitted(change));
+        let stuck = |why| Some(remarks::stuck(self.proposed_state(), release, why));
         let (mut commands, state, remark) = match change {
-            // It has only retried an earlier release, which may have worked for days in its other services.
-            Ok((change, _)) if change.commands.is_empty() => {
-                (self.pauses(release, now), ReleaseState::Failed, None)
-            }
+            Ok((change, _)) if change.commands.is_empty() => match remarks::failed_and_kept(release, &change)
+            {
+                Some(why) => (self.pauses(release, now), ReleaseState::Stuck, stuck(why)),
+                // It has only retried an earlier release, which may have worked for days in its other services.
+                None => (self.pauses(release, now), ReleaseState::Failed, None),
+            },
             Ok((change, after)) => {
-                let remark = remainder(release, &change, &after);
+                let remark = remarks::failed_and_kept(release, &change)
+                    .or_else(|| remarks::remainder(release, &change, &after));
                 let handovers = handovers::commands(&change, self.proposed_state(), &after);
                 ([handovers, change.commands].concat(), ReleaseState::TakingBack, remark)
             }
-            Err(error) => (self.pauses(release, now), ReleaseState::Stuck, Some(error.to_string())),
+            Err(error) => (self.pauses(release, now), ReleaseState::Stuck, stuck(error.to_string())),
         };
         commands.push(Command::PutRelease(Release { remark, ..release.with_state(state, now) }));
         commands
@@ -171,7 +172,8 @@ impl<C: Codec> Manager<C> {
         if standings.iter().any(waits) {
             return Vec::new();
         }
-        if let remark @ Some(_) = release.remark.clone().or(failed) {
+        if let Some(why) = release.remark.clone().or(failed) {
+            let remark = Some(remarks::stuck(self.proposed_state(), release, why));
             return vec![Command::PutRelease(Release {
                 remark,
                 ..release.with_state(ReleaseState::Stuck, now)
@@ -180,10 +182,7 @@ impl<C: Codec> Manager<C> {
         let retire = |volume| Command::Volumes { change: VolumeChange::Retire { volume }, at: now };
         let mut volumes = created_volumes(self.proposed_state(), release);
         volumes.retain(|volume| self.prepare(vec![retire(volume.clone())]).is_ok());
-        let remark = volumes.first().map(|first| {
-            let (names, namespace) = (first_few(&volumes, 5), &first.namespace);
-            format!("its new volumes were deleted: {names}; for a day, `wharf volume ls -n {namespace}` shows how to get them back")
-        });
+        let remark = remarks::taken_back(self.proposed_state(), release, &volumes);
         let ended =
             Command::PutRelease(Release { remark, ..release.with_state(ReleaseState::TakenBack, now) });
         volumes.into_iter().map(retire).chain([ended]).collect()
@@ -212,27 +211,6 @@ fn with_failures(release: &Release, standings: &[Standing]) -> Release {
         };
     }
     next
-}
-
-/// Names the changes of a release that remain in the state `after` its undo. Values that nothing uses need no person.
-fn remainder(release: &Release, undo: &Change, after: &State) -> Option<String> {
-    let is_applied = |part: &&ReleasedService| {
-        after.service(&part.key).is_some_and(|it| {
-            it.generation >= part.generation && it.deleting_since.is_none() && !after.stays_as_script(it)
-        })
-    };
-    let services = release.changes().filter(is_applied).map(|part| ObjectKey::Service(part.key.clone()));
-    let sets = (release.value_sets.iter()).filter(|values| {
-        let is_needed = after.services_using(&values.set).next().is_some();
-        is_needed && after.value_sets().get(&values.set).is_some_and(|set| set.content != values.earlier)
-    });
-    let left = services
-        .chain(sets.map(|values| ObjectKey::ValueSet(values.set.clone())))
-        .chain(release.namespaces.iter().cloned().map(ObjectKey::Namespace));
-    let left = Vec::from_iter(left.filter(|key| undo.objects.iter().all(|(undone, _)| undone != key)));
-    let verb = if left.len() == 1 { "was" } else { "were" };
-    (!left.is_empty())
-        .then(|| format!("{} {verb} not taken back; apply the earlier version for that", first_few(&left, 5)))
 }
 
 /// Returns the deletions after a success. A later apply may need the objects, and prevents them.

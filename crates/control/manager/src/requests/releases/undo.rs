@@ -2,6 +2,9 @@
 //!
 //! A service no longer belongs to a release if a later change is in effect ([`Service::way_back`]). Jobs return without a
 //! run, and scripts stay, because both have done their work. The records remain, so a repetition changes nothing.
+//!
+//! A service whose older image must not get its database keeps its revision and its configs, and the others return. A
+//! user's undo is refused instead if it would miss its purpose.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +12,7 @@ use std::{
 };
 
 use model::{
-    ChangeInHistory, FailureKind, LastRelease, ObjectKey, Release, ReleaseFailure, ReleaseState,
+    ChangeInHistory, Downgrades, FailureKind, LastRelease, ObjectKey, Release, ReleaseFailure, ReleaseState,
     ReleasedService, ReplicaTemplate, Revision, RevisionStatus, Service, ServiceKey, ServiceSpec, Timestamp,
     UpdatePolicy, listing::first_few,
 };
@@ -27,8 +30,7 @@ struct Undo<'a> {
     failed: Option<&'a Release>,
     /// Whether services that the release has created may be deleted.
     deletes: bool,
-    /// Whether older images may start on data that newer ones have written.
-    downgrades: bool,
+    downgrades: Downgrades,
 }
 
 impl<C: Codec> Manager<C> {
@@ -69,7 +71,7 @@ impl<C: Codec> Manager<C> {
         let services = state.services_in(&named.namespace).filter_map(|service| {
             Some((&**service, service.way_back(&history).into_iter().find(|it| belongs(service, it))?.record))
         });
-        let (deletes, downgrades) = (options.number.is_some(), options.downgrades);
+        let (deletes, downgrades) = (options.number.is_some(), options.downgrades.clone());
         let undo =
             Undo { number: found.number(), services: services.collect(), failed: None, deletes, downgrades };
         let mut change = Change { is_dry_run: options.is_dry_run, ..self.return_change(at, undo)? };
@@ -89,7 +91,7 @@ impl<C: Codec> Manager<C> {
             entry.services.iter_mut().for_each(|part| part.new_volumes.clear());
             // This state holds the rollouts until all commands are in the log, and lets a new leader finish the undo.
             change.precede_with(Command::PutRelease(entry.with_state(ReleaseState::Failing, at)));
-            change.commands.push(Command::PutRelease(after_undo(&entry, named, options, at)));
+            change.commands.push(Command::PutRelease(after_undo(&entry, named, &options, at)));
         }
         Ok(change)
     }
@@ -104,7 +106,7 @@ impl<C: Codec> Manager<C> {
                 services,
                 failed: Some(release),
                 deletes: true,
-                downgrades: false,
+                downgrades: Downgrades::default(),
             },
         )
     }
@@ -136,13 +138,19 @@ impl<C: Codec> Manager<C> {
             BTreeSet::from_iter(stored.flat_map(|entry| entry.absorbed.iter().chain([&entry.number])));
         let entries =
             Vec::from_iter(numbers.into_iter().filter_map(|number| state.release(*number)).map(Arc::as_ref));
-        let (mut created, mut returns) = (Vec::new(), Vec::new());
+        let (mut created, mut returns, mut kept) = (Vec::new(), Vec::new(), Vec::new());
         for &(service, record) in &undo.services {
-            self.check_not_upgrading(at, &undo, service, record)?;
             match self.revision_to_return_to(&undo, service, record)? {
+                earlier if self.has_to_stay(at, &undo, (service, record), earlier) => kept.push(service),
                 Some(earlier) => returns.push(Return { state, service, record, earlier, entries: &entries }),
                 None => created.extend(record.from.is_none().then(|| service.key.clone())),
             }
+        }
+        let needed = BTreeSet::from_iter(kept.iter().flat_map(|it| state.all_dependencies(it).into_keys()));
+        let needed = Vec::from_iter(created.extract_if(.., |key| needed.contains(key)));
+        if undo.failed.is_none() {
+            let has_effect = !created.is_empty() || returns.iter().any(Return::changes_service);
+            self.check_purpose(&undo, &kept, has_effect)?;
         }
         if !undo.deletes && !created.is_empty() {
             return Err(RequestError::Invalid(format!(
@@ -156,11 +164,11 @@ impl<C: Codec> Manager<C> {
             sets.keys().filter_map(|key| if let ObjectKey::ValueSet(set) = key { Some(set) } else { None }),
         );
         returns.retain(|it| !it.service.stays_as_script(it.earlier));
-        self.check_downgrades(&undo, &returns)?;
         let delete =
             |key: ServiceKey| (ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at }));
         let mut change = Change {
             is_undo: true,
+            kept: kept.iter().map(|service| service.key.clone()).chain(needed).collect(),
             ..Change::of_objects(created.into_iter().map(delete).chain(sets.clone()))
         };
         for one in &returns {
@@ -204,35 +212,41 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// The leader interrupts the start of an unchanged image, unless that start is the failure: it may be a long upgrade.
-    fn check_not_upgrading(
+    /// Whether the newer image may have changed a database, or may be upgrading it. The leader interrupts the start of an
+    /// unchanged image, unless that start is the failure.
+    fn has_to_stay(
         &self,
         at: Timestamp,
         undo: &Undo<'_>,
-        service: &Service,
-        record: &LastRelease,
-    ) -> Result<(), RequestError> {
-        let (key, number) = (&service.key, undo.number);
-        let is_bystander = undo.failed.is_some_and(|it| it.failures().all(|(part, _)| part.key != *key));
-        let may_interrupt = undo.downgrades || is_bystander && !self.has_started_on_data(service, record, at);
-        if may_interrupt || !self.may_be_upgrading(service, record, at) {
-            return Ok(());
-        }
-        Err(DataError::MayBeUpgrading { service: key.clone(), release: number }.into())
+        (service, record): (&Service, &LastRelease),
+        earlier: Option<&Revision>,
+    ) -> bool {
+        let is_bystander =
+            undo.failed.is_some_and(|it| it.failures().all(|(part, _)| part.key != service.key));
+        let may_interrupt = is_bystander && !self.has_started_on_data(service, record, at);
+        let has_newer_data = earlier.is_some_and(|earlier| {
+            !service.stays_as_script(earlier) && self.proposed_copies().newer_data(service, earlier).is_some()
+        });
+        (has_newer_data || !may_interrupt && self.may_be_upgrading(service, record, at))
+            && !self.may_downgrade(&undo.downgrades, service)
     }
 
-    fn check_downgrades(&self, undo: &Undo<'_>, returns: &[Return<'_>]) -> Result<(), RequestError> {
-        let downgraded = returns.iter().filter(|it| {
-            !undo.downgrades && self.proposed_copies().newer_data(it.service, it.earlier).is_some()
-        });
-        let names = Vec::from_iter(downgraded.map(|it| it.service.key.to_string()));
-        let Some(first) = names.first() else { return Ok(()) };
-        Err(DataError::NeedsDowngrade {
-            first: first.clone(),
-            services: names.join(", "),
-            release: undo.number,
-        }
-        .into())
+    /// Refuses an undo that would leave a failed service as it is, or everything. Without any consent to downgrades, a
+    /// site must not stay either.
+    fn check_purpose(
+        &self,
+        undo: &Undo<'_>,
+        kept: &[&Service],
+        has_effect: bool,
+    ) -> Result<(), RequestError> {
+        let has_consent = undo.downgrades != Downgrades::default();
+        let is_meant = |service: &&&Service| {
+            !has_effect
+                || self.proposed_state().has_failed(service)
+                || !has_consent && !service.spec.routes.is_empty()
+        };
+        let meant = Vec::from_iter(kept.iter().filter(is_meant).map(|service| service.key.clone()));
+        if meant.is_empty() { Ok(()) } else { Err(DataError::NeedsDowngrade(meant).into()) }
     }
 
     /// The undo comes first, because an apply of the earlier template would have stages and a migration.
@@ -282,7 +296,7 @@ fn update_policy(earlier: &UpdatePolicy, service: &Service, record: &LastRelease
 }
 
 /// Returns the entry of the history after a user has taken it back.
-fn after_undo(entry: &Release, named: &ServiceKey, options: UndoOptions, at: Timestamp) -> Release {
+fn after_undo(entry: &Release, named: &ServiceKey, options: &UndoOptions, at: Timestamp) -> Release {
     let state = if options.aborts { ReleaseState::TakingBack } else { ReleaseState::Undone };
     let mut next = Release { remark: None, ..entry.with_state(state, at) };
     if let Some(part) = next.services.iter_mut().find(|part| part.key == *named).filter(|_| options.aborts) {

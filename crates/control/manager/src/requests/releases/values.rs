@@ -27,6 +27,11 @@ pub(super) struct Return<'a> {
 }
 
 impl Return<'_> {
+    /// `false` if the service is back already.
+    pub(super) fn changes_service(&self) -> bool {
+        self.service.revision != self.earlier.number || self.record.from == Some(self.record.to)
+    }
+
     /// Returns the changes of the sets that still have the values which the release gave to the service.
     pub(super) fn earlier_values(&self, at: Timestamp) -> Vec<ObjectChange> {
         let is_listed = |set: &ValueSet| {

@@ -33,8 +33,9 @@ impl Control {
         &self,
         asked: Authorized<v1::AbortRequest>,
     ) -> Result<v1::AbortResponse, Status> {
-        let service = read_key(asked.into_inner().service)?;
-        let service = self.service_after(Request::Abort { service }).await?;
+        let v1::AbortRequest { service, downgrades } = asked.into_inner();
+        let (service, downgrades) = (read_key(service)?, downgrades.unwrap_or_default().try_into()?);
+        let service = self.service_after(Request::Abort { service, downgrades }).await?;
         Ok(v1::AbortResponse { generation: service.rollout.generation.0, revision: service.revision.0 })
     }
 

@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use manager::{Applied, AppliedService, Reply, Request, RequestError, UndoOptions, Unfit, ValueWarning};
 use model::{
-    Declaration, ObjectKey, Revision, RevisionNumber, RoleBinding, Service, ServiceKey, ValueSetKind,
+    Declaration, Downgrades, ObjectKey, Revision, RevisionNumber, RoleBinding, Service, ServiceKey,
+    ValueSetKind,
 };
 use proto::{ObjectResult, allow_from_to_wire, v1};
 use store::Outcome;
@@ -118,18 +119,26 @@ impl Control {
         let (may_read, binding) = (asked.visible_namespaces(), asked.binding().clone());
         let request = asked.into_inner();
         let service = read_key(request.service)?;
-        if let Some(v1::UndoRelease { number, downgrade, abort, dry_run }) = request.release {
-            let options = UndoOptions { number, downgrades: downgrade, aborts: abort, is_dry_run: dry_run };
+        let downgrades = match request.downgrade || request.release.is_some_and(|it| it.downgrade) {
+            true => Downgrades { failed: true, ..Downgrades::of(&service) },
+            false => request.downgrades.unwrap_or_default().try_into()?,
+        };
+        if let Some(v1::UndoRelease { number, downgrade: _, abort, dry_run }) = request.release {
+            let options = UndoOptions { number, downgrades, aborts: abort, is_dry_run: dry_run };
             let answer = if dry_run { Answer::Full } else { Answer::Brief };
             let reply = self.request_as(Request::UndoRelease { service, options }, may_read.as_ref()).await?;
             let release =
                 reply.applied.iter().map(|applied| object_result(applied, answer, false, &binding)).collect();
-            return Ok(v1::UndoResponse { release: Some(release), ..Default::default() });
+            let kept = reply.kept.iter().map(Into::into).collect();
+            return Ok(v1::UndoResponse { release: Some(release), kept, ..Default::default() });
         }
         let to = request.to_revision.map(RevisionNumber);
-        let applied =
-            self.request_one(Request::Undo { service, to, downgrades: request.downgrade }, may_read).await?;
-        Ok(v1::UndoResponse { generation: applied.generation.0, revision: revision(&applied), release: None })
+        let applied = self.request_one(Request::Undo { service, to, downgrades }, may_read).await?;
+        Ok(v1::UndoResponse {
+            generation: applied.generation.0,
+            revision: revision(&applied),
+            ..Default::default()
+        })
     }
 
     pub(crate) async fn do_restart(

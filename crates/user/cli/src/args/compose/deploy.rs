@@ -117,6 +117,8 @@ pub struct Creation {
     /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes
     #[arg(long)]
     pub take_over: bool,
+    #[command(flatten)]
+    pub downgrade: crate::args::Downgrade,
     /// Hide the output of builds
     #[arg(long, hide = true)]
     pub quiet_build: bool,

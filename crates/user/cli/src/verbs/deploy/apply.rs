@@ -28,6 +28,7 @@ use crate::{
     exit::{Code, Failure},
     manifests,
     output::{eprint, ports, warn_of},
+    verbs::confirm::allow_downgrades,
     wait::WaitTarget,
 };
 
@@ -49,6 +50,7 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     };
     let input = manifests::read_named(global, args.manifests).await?;
     let client = &mut connect(global).await?;
+    allow_downgrades(client, &args.downgrade, [], !args.dry_run && !args.consent.yes);
     if !args.dry_run {
         release::await_deletions(client, &input.manifests, manner.waiting.timeout).await?;
     }

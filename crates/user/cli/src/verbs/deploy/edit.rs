@@ -17,6 +17,7 @@ use crate::{
     exit::{Code, Failure},
     lookup::{self, Named},
     output::{eprint, say},
+    verbs::confirm::allow_downgrades,
     wait,
 };
 
@@ -31,6 +32,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Edit) -> Resu
         let failure = Failure::new("the name of an object cannot be edited; nothing was changed");
         return Err(failure.help("create another object with `wharf apply -f FILE`"));
     }
+    allow_downgrades(client, &args.downgrade, manifests.services().map(|service| &service.key), true);
     let targets = apply::apply(client, manifests, expected).await?;
     wait::unless_declined(client, targets, &args.waiting).await
 }

@@ -16,18 +16,20 @@ use crate::{
     lookup,
     manifests::same_images,
     output::{eprint, notices, print},
+    verbs::confirm::allow_downgrades,
     wait,
 };
 
 pub async fn run(client: &mut Client, global: &Global, set: Set) -> Result<Code, Failure> {
     match set {
-        Set::Image { changes, waiting } => {
+        Set::Image { changes, downgrade, waiting } => {
             let (target, images) = changes.read()?;
             if images.is_empty() {
                 return Err(Failure::new("the image is missing").help("wharf set image web shop/web:1.2"));
             }
             let found = read(client, global, target).await?;
             let service = &found.service;
+            allow_downgrades(client, &downgrade, [&service.key], true);
             let images: Vec<NewImage<'_>> = images.iter().map(|text| NewImage::read(text)).collect();
             let mut expected = Expected::from(service);
             expected.new_images = images.iter().map(|new| new.image.to_owned()).collect();

@@ -183,11 +183,11 @@ pub async fn service_of(
 pub async fn undo(
     client: &mut Client,
     service: &ServiceKey,
-    release: v1::UndoRelease,
+    number: Option<u64>,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
     let failovers = Failovers::of(client, &service.namespace).await;
-    let (objects, targets) = begin(client, service, release).await?;
+    let (objects, targets) = begin(client, service, v1::UndoRelease { number, ..Default::default() }).await?;
     if objects.is_empty() {
         say("nothing is left to take back");
     }
@@ -203,7 +203,8 @@ async fn begin(
 ) -> Result<(Vec<ObjectKey>, Vec<WaitTarget>), Failure> {
     let request =
         v1::UndoRequest { service: Some(service.into()), release: Some(release), ..Default::default() };
-    let answer = client.undo(request).await?.into_inner().release.unwrap_or_default();
+    let v1::UndoResponse { release, kept, .. } = client.undo_with_consent(request).await?.into_inner();
+    let answer = release.unwrap_or_default();
     let (mut objects, mut targets) = (Vec::new(), Vec::new());
     for result in answer.value_sets {
         let set = decoded(ValueSetKey::try_from(result.set.unwrap_or_default()))?;
@@ -221,6 +222,9 @@ async fn begin(
             say(format_args!("{service} returns to revision {}", result.revision));
             targets.push(WaitTarget::runs(service, result.generation, result.revision));
         }
+    }
+    for service in kept {
+        say(format_args!("{} {}", decoded(ServiceKey::try_from(service))?, client::releases::KEPT));
     }
     Ok((objects, targets))
 }

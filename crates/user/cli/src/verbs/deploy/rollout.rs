@@ -18,6 +18,7 @@ use crate::{
     exit::{Code, Failure},
     lookup,
     output::{clock::Clock, eprint, format::List, notices, plan::noun, print, report, say, tables},
+    verbs::confirm::allow_downgrades,
     wait::{self, WaitTarget},
 };
 
@@ -48,23 +49,17 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
                 (None, _) => release::history(client, &global.namespace, all, &list).await,
             }
         }
-        Rollout::Undo { service, release: Some(number), downgrade, waiting, .. } => {
-            let service = match optional_key(client, global, service.target()?).await {
-                Some(service) => service,
-                None => release::service_of(client, &global.namespace, number).await?,
-            };
-            release::undo(
-                client,
-                &service,
-                v1::UndoRelease { number, downgrade, ..Default::default() },
-                &waiting,
-            )
-            .await
-        }
-        Rollout::Undo { service, to, downgrade, waiting, .. } => {
-            match optional_key(client, global, service.target()?).await {
-                Some(service) => undo(client, service, to, downgrade, &waiting).await,
-                None => Err(Failure::new("no service is named")
+        Rollout::Undo { service, to, release, downgrade, waiting } => {
+            let named = optional_key(client, global, service.target()?).await;
+            allow_downgrades(client, &downgrade, &named, true);
+            match (named, release) {
+                (Some(service), Some(number)) => release::undo(client, &service, number, &waiting).await,
+                (None, Some(number)) => {
+                    let service = release::service_of(client, &global.namespace, number).await?;
+                    release::undo(client, &service, number, &waiting).await
+                }
+                (Some(service), None) => undo(client, service, to, &waiting).await,
+                (None, None) => Err(Failure::new("no service is named")
                     .help("name one, or take back the last release with --release")),
             }
         }
@@ -89,8 +84,10 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::unless_declined(client, vec![target], &waiting).await
         }
-        Rollout::Abort { service, release, waiting } => {
-            match (optional_key(client, global, service.target()?).await, release) {
+        Rollout::Abort { service, release, downgrade, waiting } => {
+            let named = optional_key(client, global, service.target()?).await;
+            allow_downgrades(client, &downgrade, &named, true);
+            match (named, release) {
                 (Some(service), None) => abort(client, service, &waiting).await,
                 (service, number) => {
                     let found = release::find(client, &global.namespace, service, number.flatten()).await?;
@@ -103,8 +100,11 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
 
 async fn abort(client: &mut Client, service: ServiceKey, waiting: &args::Waiting) -> Result<Code, Failure> {
     let before = query::status(client, StatusQuery::named([&service]).only_releases()).await.ok();
-    let request = v1::AbortRequest { service: Some(v1::ServiceKey::from(&service)) };
-    let answer = query::answer_for(client.abort(request).await, client, &service).await?;
+    let send = |mut client: Client, downgrades| {
+        let request = v1::AbortRequest { service: Some(v1::ServiceKey::from(&service)), downgrades };
+        async move { client.abort(request).await }
+    };
+    let answer = query::answer_for(client.with_consent(send).await, client, &service).await?;
     say(format_args!("aborted the rollout; service {service} returns to revision {}", answer.revision));
     if let Some(open) = before.as_ref().and_then(|status| client::releases::ended_by_abort(status, &service))
     {
@@ -123,19 +123,17 @@ async fn undo(
     client: &mut Client,
     service: ServiceKey,
     to: Option<u64>,
-    downgrade: bool,
     waiting: &args::Waiting,
 ) -> Result<Code, Failure> {
     let request = v1::UndoRequest {
         service: Some(v1::ServiceKey::from(&service)),
         to_revision: to,
-        release: None,
-        downgrade,
+        ..Default::default()
     };
     // Only messages need it, and the request explains a missing service.
     let before = query::service(client, &service).await.ok();
     let failovers = Failovers::of(client, &service.namespace).await;
-    let answer = query::answer_for(client.undo(request).await, client, &service).await?;
+    let answer = query::answer_for(client.undo_with_consent(request).await, client, &service).await?;
     let noun = before.as_ref().map_or("service", |it| noun(&it.service.spec));
     say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
     failovers.warn_of_ended(client).await;

@@ -20,6 +20,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
+    verbs::confirm::allow_downgrades,
     verbs::{
         confirm::is_asked,
         deploy::{
@@ -47,6 +48,8 @@ pub(super) async fn run(
         || mode == Mode::DryRun);
     let offers_data = mode == Mode::Apply && !args.move_data && is_asked(args.creation.consent);
     let up = Up { is_attached, offers_data, ..up_options(&input, &args, dialect) };
+    let asks = mode == Mode::Apply && !args.creation.consent.yes;
+    allow_downgrades(client, &args.creation.downgrade, &up.named, asks);
     let options = options(&args, up, mode);
     // The logs and exit codes of the new containers are the result of an attached command.
     args.atomicity.no_atomic |= is_attached && !args.atomicity.atomic;
