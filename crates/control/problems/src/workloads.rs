@@ -306,14 +306,12 @@ impl Workload<'_> {
         let last = service.last_release.as_ref().filter(|_| state.has_failed(service) && is_blocked());
         let Some(last) = last else { return problem };
         let command = model::downgrade_command(&service.key, last.number);
-        let ports = &service.spec.template.ports;
-        let is_site = !service.spec.routes.is_empty() || ports.iter().any(|port| port.publish.is_some());
         Problem {
             reason: format!(
                 "{}; if the older image can read its database, `{command}` brings it back",
                 problem.reason
             ),
-            severity: if is_site { Severity::Critical } else { problem.severity },
+            severity: if state.is_site(service) { Severity::Critical } else { problem.severity },
             ..problem
         }
     }

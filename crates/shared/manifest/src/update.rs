@@ -194,7 +194,7 @@ impl WrittenPolicy {
         let no_surge = self.max_surge.is_some_and(is_zero);
         let default_order = match no_surge || single_writer(spec).is_some() || spec.template.runs_once() {
             true => Order::Fixed(UpdateOrder::StopFirst),
-            false if spec.template.ports.is_empty() && spec.routes.is_empty() => Order::Auto,
+            false if !spec.traits().has_port => Order::Auto,
             false => Order::Fixed(UpdateOrder::StartFirst),
         };
         let (order, runs_alone) = match self.order.unwrap_or(default_order) {

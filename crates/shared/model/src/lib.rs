@@ -87,6 +87,7 @@ mod sleep;
 pub mod stage;
 pub mod template;
 pub mod token;
+mod traits;
 mod trial;
 pub mod trust;
 pub mod value_set;
@@ -213,6 +214,7 @@ pub use template::{Backoff, HostAddress, Port, ReplicaTemplate, RestartPolicy, R
 pub use token::{
     AccessRole, AccessToken, HostRole, JoinToken, RemainingUses, RoleBinding, Scope, SecretHash,
 };
+pub use traits::Traits;
 pub use trial::{TrialAnswer, TrialRequest, is_server_error};
 pub use trust::{ClusterTrust, HostTrust, Pin, PinError, RegistryLogin, SecretText};
 pub use value_set::{

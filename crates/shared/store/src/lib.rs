@@ -53,6 +53,7 @@ mod snapshot;
 pub mod state;
 mod substitutes;
 mod time;
+mod traits;
 mod trials;
 mod value_sets;
 mod virtual_addresses;

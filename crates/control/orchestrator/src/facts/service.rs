@@ -324,14 +324,11 @@ fn may_be_running_script(state: &State, observations: &Observations, replica: &R
         && state.template_of(replica).is_some_and(|template| template.restart.when == RestartWhen::Once)
 }
 
-/// See [`SlotReplica::ended_early`]. Programs with ports or a readiness probe are meant to answer requests. Others,
-/// such as migrations, may end at any time.
+/// See [`SlotReplica::ended_early`].
 fn ended_early(state: &State, service: &Service, replica: &SlotReplica<'_>, now: Timestamp) -> bool {
     let Some(seen) = replica.observed.filter(|seen| seen.phase == Phase::Completed) else { return false };
-    let answers_requests = state.revision(&service.key, replica.revision).is_some_and(|revision| {
-        let template = &revision.template;
-        !template.ports.is_empty() || template.main.health.readiness.is_some()
-    });
+    let revision = state.revision(&service.key, replica.revision);
+    let must_stay_up = revision.is_some_and(|revision| revision.template.traits().must_stay_up());
     let is_in_stage = service.stage().is_some() && replica.revision == service.rollout.to;
-    answers_requests && (is_in_stage || !seen.was_ever_ready_for(service.spec.update.min_ready, now))
+    must_stay_up && (is_in_stage || !seen.was_ever_ready_for(service.spec.update.min_ready, now))
 }

@@ -85,7 +85,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     } else if let Some(after) = service.spec.sleep_after {
         let of_worker =
             "; without a declared port or with `measure`, only after a site of its project sleeps";
-        let is_worker = service.spec.template.ports.is_empty() || service.spec.measures();
+        let is_worker = !service.spec.traits().has_port || service.spec.measures();
         page.fact(
             "sleeps",
             format_args!("after {after} without clients and work{}", if is_worker { of_worker } else { "" }),

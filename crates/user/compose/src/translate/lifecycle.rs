@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::JobSpec;
+use model::{JobSpec, Traits};
 use serde_json::Value as Json;
 
 use model::{Node, Platform};
@@ -149,13 +149,10 @@ pub(super) fn end_restarts<'a>(context: &Context<'_>, workload: &Workload<'a>, s
     if workload.mode != Mode::Replicated || service.get("x-wharf.restart.policy").is_some() {
         return;
     }
-    let is_server = has_callers(workload, spec)
-        || spec.get("health").is_object()
-        || ["x-wharf.health", "x-wharf.scale", "x-wharf.sleepAfter"]
-            .iter()
-            .any(|key| service.get(key).is_some());
-    let is_needed =
-        workload.members().any(|member| is_dependency(context, member)) || !spec.list("sidecars").is_empty();
+    let traits = traits(context, workload, spec);
+    let follows_load = ["x-wharf.scale", "x-wharf.sleepAfter"].iter().any(|key| service.get(key).is_some());
+    let is_server = traits.must_stay_up() || follows_load;
+    let is_needed = traits.has_callers() || !spec.list("sidecars").is_empty();
     if spec.get("restart.policy") == "never" && is_server {
         // Unlike a script, it returns after a reboot, a drain or a rollback.
         spec.set("restart.policy", "on-failure", service);
@@ -176,17 +173,27 @@ pub(super) fn spare_worker<'a>(context: &Context<'_>, workload: &Workload<'a>, s
             .any(|it| it.key == "autoheal" && it.text().is_some_and(|text| text.eq_ignore_ascii_case("true")))
     };
     let is_watched = context.is_stack || workload.members().any(has_autoheal);
-    let receives =
-        has_callers(workload, spec) || workload.members().any(|member| is_dependency(context, member));
     let is_restarted = ["always", "on-failure"].iter().any(|policy| spec.get("restart.policy") == policy)
         && spec.get("restart.limit") != 0;
-    if is_restarted && !is_watched && !receives && spec.get("repairs.restart").is_null() {
+    if is_restarted
+        && !is_watched
+        && !traits(context, workload, spec).has_callers()
+        && spec.get("repairs.restart").is_null()
+    {
         spec.set("repairs.restart", "never", workload.owner);
     }
 }
 
-/// Whether the file names ports or routes of a workload.
-fn has_callers(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
+fn traits(context: &Context<'_>, workload: &Workload<'_>, spec: &Draft<'_>) -> Traits {
+    Traits {
+        has_port: has_port(workload, spec),
+        has_check: spec.get("health").is_object() || workload.owner.get("x-wharf.health").is_some(),
+        has_dependents: workload.members().any(|member| is_dependency(context, member)),
+    }
+}
+
+/// See [`Traits::has_port`].
+fn has_port(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
     ["ports", "routes"]
         .iter()
         .any(|key| !spec.list(key).is_empty() || workload.owner.get(&format!("x-wharf.{key}")).is_some())
@@ -386,7 +393,7 @@ fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
     // Such a program may be a scheduler or a script, which must not run twice. Nobody waits for it meanwhile.
     let is_singleton = (workload.owner.get("container_name").is_some()
         || spec.get("restart.policy") == "never")
-        && !has_callers(workload, spec);
+        && !has_port(workload, spec);
     // Only the start of an old replica brings back the files that a failed deploy has copied into a volume.
     let has_project_files = mounts.windows(2).any(|pair| {
         pair[0].has_files() && pair[1].immediate_volume().is_some() && pair[0].target == pair[1].target

@@ -243,7 +243,7 @@ impl<C: Codec> Manager<C> {
         let is_meant = |service: &&&Service| {
             !has_effect
                 || self.proposed_state().has_failed(service)
-                || !has_consent && !service.spec.routes.is_empty()
+                || !has_consent && self.proposed_state().is_site(service)
         };
         let meant = Vec::from_iter(kept.iter().filter(is_meant).map(|service| service.key.clone()));
         if meant.is_empty() { Ok(()) } else { Err(DataError::NeedsDowngrade(meant).into()) }

@@ -38,13 +38,13 @@ impl<C: Codec> Manager<C> {
         }
         let mut activity = Activity::default();
         for service in self.state.services_in(namespace) {
-            if service.should_serve() && self.is_site(service) {
+            if service.should_serve() && self.state.is_site(service) {
                 activity.has_sites = true;
                 match self.state.sleep_after(service) {
                     Some(_) if self.reports(service).all(|seen| seen.sleep == Sleep::Asleep) => {}
                     Some(_) => {
                         activity.is_awake = true;
-                        activity.is_route_awake |= has_route(service);
+                        activity.is_route_awake |= service.spec.has_served_route();
                     }
                     None => activity.has_sleepless_site = true,
                 }
@@ -62,25 +62,12 @@ impl<C: Codec> Manager<C> {
         let mut ready = self.reports(service).filter(|seen| seen.ready_since.is_some()).peekable();
         let has_no_port = ready.peek().is_some() && ready.all(|seen| !seen.listens);
         // A port that is neither declared nor needed by a dependent may be one for health checks.
-        let is_hidden = service.spec.template.ports.is_empty() && !self.has_dependents(service);
-        let is_worker = has_no_port || is_hidden || service.spec.measures();
-        let follows = match self.is_site(service) {
-            true => activity.is_route_awake && !has_route(service),
+        let is_worker = has_no_port || !self.state.traits(service).has_callers() || service.spec.measures();
+        let follows = match self.state.is_site(service) {
+            true => activity.is_route_awake && !service.spec.has_served_route(),
             false => activity.is_awake || is_worker && (activity.has_sleepless_site || !activity.has_sites),
         };
         follows || self.leader.scaling.has_work(&service.key)
-    }
-
-    /// A published port of a service on which others depend is usually that of a database, for its administrators.
-    fn is_site(&self, service: &Service) -> bool {
-        let is_published = service.spec.template.ports.iter().any(|port| port.publish.is_some());
-        has_route(service) || is_published && !service.spec.measures() && !self.has_dependents(service)
-    }
-
-    fn has_dependents(&self, service: &Service) -> bool {
-        self.state
-            .services_in(&service.key.namespace)
-            .any(|it| it.spec.depends_on.contains(&service.key.name))
     }
 
     fn reports(&self, service: &Service) -> impl Iterator<Item = &Arc<Observed>> {
@@ -90,10 +77,6 @@ impl<C: Codec> Manager<C> {
             .filter(|it| it.desired == Desired::Running && it.run.is_none());
         serving.filter_map(|replica| self.observed.replica(replica.id))
     }
-}
-
-fn has_route(service: &Service) -> bool {
-    service.spec.routes.iter().any(|route| route.is_served())
 }
 
 /// Returns [`model::ListedService::is_watched`].

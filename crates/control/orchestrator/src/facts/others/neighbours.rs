@@ -90,7 +90,7 @@ fn of_service(facts: &Facts<'_>, other: &Service) -> Option<Outage> {
 }
 
 fn up_at(service: &Service, seen: &Observed) -> Option<Timestamp> {
-    let has_check = service.spec.template.main.health.readiness.is_some()
+    let has_check = service.spec.traits().has_check
         || seen.containers.last().is_some_and(|main| main.image_probe.is_some());
     let ready = seen.timeline.ready?;
     Some(if has_check { ready } else { ready.max(seen.timeline.started? + STARTS_WITHIN) })

@@ -34,7 +34,7 @@ pub(crate) fn plan(draft: &mut Draft<'_>) {
 /// Returns `None` unless the replica is known to be a script that has started, or has failed and is to stay down.
 fn state_of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<ScriptState> {
     let (seen, template) = (replica.observed?, draft.state.target_template(draft.service)?);
-    if seen.phase == Phase::Completed && template.ports.is_empty() && !replica.ended_early {
+    if seen.phase == Phase::Completed && !template.traits().has_port && !replica.ended_early {
         return Some(ScriptState::Succeeded);
     }
     // A later deploy repeats a script that has failed.
