@@ -25,6 +25,8 @@ pub(crate) enum Behaviour {
     Crashing,
     /// Is killed by the kernel for its memory usage, immediately or after serving for a while.
     Greedy,
+    /// Works for a little longer than the watch of a team, and then exits. Only teams have it.
+    CrashingLate,
 }
 
 impl Behaviour {
@@ -54,6 +56,7 @@ impl Behaviour {
             Behaviour::NeverReady => "never-ready",
             Behaviour::Crashing => "crashing",
             Behaviour::Greedy => "greedy",
+            Behaviour::CrashingLate => "crashing-late",
         }
     }
 
@@ -62,7 +65,7 @@ impl Behaviour {
     pub(crate) fn of(spec: &ContainerSpec) -> Behaviour {
         let word = spec.args.as_ref().and_then(|args| args.first());
         let named = |behaviour: &Behaviour| word.is_some_and(|word| word == behaviour.as_str());
-        Behaviour::ALL.into_iter().find(named).unwrap_or(Behaviour::Healthy)
+        Behaviour::ALL.into_iter().chain([Behaviour::CrashingLate]).find(named).unwrap_or(Behaviour::Healthy)
     }
 
     /// Whether the program eventually stays ready once fault injection has ended.
@@ -73,6 +76,7 @@ impl Behaviour {
             | Behaviour::Lingering
             | Behaviour::Stubborn
             | Behaviour::Flaky
+            | Behaviour::CrashingLate
             | Behaviour::Hanging => true,
             Behaviour::NeverReady | Behaviour::Crashing | Behaviour::Greedy => false,
         }
@@ -113,6 +117,10 @@ impl Lifecycle {
             Behaviour::Hanging => {
                 lifecycle.hangs_from = Some(now + random.millis(1_000, 20_000));
                 lifecycle.exits_after_stop = None;
+            }
+            Behaviour::CrashingLate if calm => {}
+            Behaviour::CrashingLate => {
+                lifecycle.ends = Some((now + random.millis(13_000, 15_000), ExitCause::Code(1)));
             }
             Behaviour::NeverReady => lifecycle.ready_from = None,
             Behaviour::Crashing => {

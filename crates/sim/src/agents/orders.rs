@@ -85,9 +85,10 @@ impl World {
         let Some(queue) = agent.replica_actions.get_mut(&replica) else { return };
         queue.is_busy = false;
         let Some(order) = queue.orders.pop_front() else { return };
-        // The programs of every third revision upgrade their data.
+        // The programs of every third revision upgrade their data, and so do some databases of teams.
         if let Action::StartContainer { assignment, .. } = &order
             && !assignment.revision.0.is_multiple_of(3)
+            && !assignment.template.main.env.contains_key(crate::plan::team::UPGRADES)
             && !assignment.volumes.is_empty()
         {
             let unchanged = assignment.volumes.keys().cloned().collect();

@@ -3,8 +3,10 @@
 //! These checks know only the requests of users, the answers that clients get, and the objects that the read commands
 //! show. They call no deciding code, so they cannot share a mistake with it. Each program knows its commit from a variable.
 //!
-//! `visitors` has the promises about routes. This file has those about failed releases, undos and lost hosts.
+//! `visitors` has the promises about routes, and `verdicts` those about results and databases. This file has those about
+//! failed releases, undos and lost hosts.
 
+mod verdicts;
 mod visitors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +36,7 @@ pub(crate) struct Promises {
     /// Whether any release has succeeded.
     pub(crate) has_succeeded: bool,
     visitors: visitors::Visitors,
+    verdicts: verdicts::Verdicts,
     /// The atomic releases with a failed rollout, by their numbers, with the time of the first failure.
     failed: BTreeMap<u64, Timestamp>,
     /// The commits whose latest release was taken back.
@@ -83,7 +86,10 @@ impl World {
             return;
         }
         let term = self.leading().map(|leader| self.logs.tip(leader).term);
-        let Some(loss) = &mut self.promises.loss else { return self.check_visitors() };
+        let Some(loss) = &mut self.promises.loss else {
+            self.check_verdicts();
+            return self.check_visitors();
+        };
         if std::mem::replace(&mut loss.term, term) != term || term.is_none() {
             loss.since = self.cx.now;
         }
@@ -112,6 +118,7 @@ impl World {
 
     fn working_replicas(&self) -> BTreeMap<ServiceKey, usize> {
         let programs = self.nodes.iter().flat_map(|node| node.host.running()).map(|(_, program)| program);
+        let programs = programs.filter(|it| Behaviour::of(&it.template.main) != Behaviour::CrashingLate);
         let slots = BTreeSet::from_iter(programs.filter(|it| self.works(it)).map(|it| it.slot.clone()));
         let mut counts = BTreeMap::new();
         slots.into_iter().for_each(|(service, _)| *counts.entry(service).or_default() += 1);
@@ -127,6 +134,7 @@ impl World {
         if !self.plan.is_of_team {
             return;
         }
+        self.check_successes(state);
         let has_failed = |service: &Service| match service.rollout.phase {
             RolloutPhase::Progressing | RolloutPhase::Completed { .. } => false,
             RolloutPhase::RollingBack { .. }

@@ -73,6 +73,7 @@ impl World {
     pub(crate) fn record_start(&mut self, node: usize, id: &ContainerId) {
         let now = self.cx.now;
         self.timing.started.entry(id.replica).or_insert(now);
+        self.check_image_of_database(node, id);
         let process = self.nodes[node].host.processes.get(id);
         let Some(process) = process.filter(|_| id.container.as_str() == "main") else { return };
         let has_probe = process.template.main.health.readiness.is_some();
@@ -91,6 +92,7 @@ impl World {
         if let Some(runs) = self.timing.runs.get_mut(&id.replica) {
             runs.end(now);
         }
+        self.note_crash(node, id, cause);
         let process = self.nodes[node].host.processes.get(id);
         let may_complete = process.is_some_and(|one| one.template.restart.when != RestartWhen::Always);
         if may_complete && cause.is_success() {

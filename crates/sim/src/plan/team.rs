@@ -16,7 +16,7 @@ use model::{
 use super::{Fault, Net, NodePlan, OlderHosts, Plan, UserRequest, draw::draw_node};
 use crate::{behaviour::Behaviour, random::Random, trace::BEGINNING};
 use project::{Api, Flaw, Project, key};
-pub(crate) use project::{KEY, PATHS, SERVES, secret};
+pub(crate) use project::{KEY, PATHS, SERVES, UPGRADES, secret};
 
 /// The images that the hosts of a team have: one for each commit.
 pub(super) const IMAGES: u64 = 30;

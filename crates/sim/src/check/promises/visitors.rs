@@ -32,7 +32,7 @@ struct BadRelease {
     is_overridden: bool,
 }
 
-fn is_bad(draft: &ServiceDraft) -> bool {
+pub(super) fn is_bad(draft: &ServiceDraft) -> bool {
     let mut commands = draft.spec.template.pre_deploy.iter();
     !draft.behaviour.converges() || commands.any(|it| it.command == [Task::Failing.as_str()])
 }
@@ -55,6 +55,7 @@ fn awaited_by(
 impl World {
     /// Notes a request when a user sends it.
     pub(crate) fn note_deploy(&mut self, request: &UserRequest) {
+        self.promises.verdicts.note(request);
         match request {
             UserRequest::Release { commit, drafts, .. } if self.plan.is_of_team => {
                 let Some((bad, _)) = drafts.iter().find(|(_, draft)| is_bad(draft)) else { return };

@@ -23,6 +23,9 @@ pub(crate) const SERVES: &str = "SERVES";
 /// The variable with the value of the secret.
 pub(crate) const KEY: &str = "KEY";
 
+/// The variable of a database whose image changes the format of its data.
+pub(crate) const UPGRADES: &str = "UPGRADES";
+
 pub(crate) fn secret() -> ValueSetKey {
     ValueSetKey { kind: ValueSetKind::Secret, namespace: name("team"), name: name("key") }
 }
@@ -88,8 +91,12 @@ impl Project {
     pub(super) fn draw_flaw(&self, random: &mut Random) -> Flaw {
         let behaviour = random.pick(&[Behaviour::Crashing, Behaviour::NeverReady]);
         // Without a check, only a crash shows.
-        let mut flaws =
-            vec![Flaw::Program(self.site, behaviour), Flaw::Program("worker", Behaviour::Crashing)];
+        let of_worker = |behaviour| Flaw::Program("worker", behaviour);
+        let mut flaws = vec![
+            Flaw::Program(self.site, behaviour),
+            of_worker(Behaviour::Crashing),
+            of_worker(Behaviour::CrashingLate),
+        ];
         flaws.extend((self.api == Api::OwnService).then_some(Flaw::Program("api", behaviour)));
         flaws.extend(self.has_migration.then_some(Flaw::Migration));
         random.pick(&flaws)
@@ -102,12 +109,18 @@ impl Project {
         random: &mut Random,
     ) -> Vec<(ServiceKey, ServiceDraft)> {
         self.commits += 1;
-        self.database = self.database.map(|changes| changes + u32::from(random.one_in(4)));
+        self.database = self
+            .database
+            .map(|changes| changes + u32::from(random.one_in(if flaw.is_some() { 2 } else { 4 })));
         let migration = match flaw {
             Some(Flaw::Migration) => Task::Failing,
             Some(Flaw::Program(..)) | None => Task::Quick,
         };
         let mut specs = vec![(self.site, self.site(migration)), ("worker", self.worker())];
+        if let Some(Flaw::Program(_, Behaviour::CrashingLate)) = flaw {
+            // So the release lasts longer than the rollout of the worker.
+            specs[0].1.update.watch = Millis::from_secs(30);
+        }
         specs.extend((self.api == Api::OwnService).then(|| ("api", self.server(8_001, &["/api"], "/api"))));
         specs.extend(self.database.map(|changes| ("db", self.database(changes))));
         specs.extend(self.has_job.then(|| ("report", self.job())));
@@ -157,8 +170,10 @@ impl Project {
     }
 
     fn database(&self, changes: u32) -> ServiceSpec {
-        let mut main = ContainerSpec::new(name("main"), ImageRef::named("app:1"));
-        main.env.insert("SETTING".to_owned(), EnvValue::Text(changes.to_string()));
+        let mut main = ContainerSpec::new(name("main"), ImageRef::named(format!("app:{}", 1 + changes)));
+        if changes % 2 == 1 {
+            main.env.insert(UPGRADES.to_owned(), EnvValue::Text(String::new()));
+        }
         main.mounts.push(volumes::mount(&key("db")));
         let mut spec = ServiceSpec { replicas: 1, ..self.service(main) };
         listen(&mut spec, None);
