@@ -145,6 +145,11 @@ mod full {
                 passes("programs", &[]);
             }
 
+            #[test]
+            fn bad_releases_of_real_programs_end_with_the_old_site() {
+                passes("bad-releases", &[]);
+            }
+
             mod needs_oracle {
                 #[test]
                 #[ignore = "it checks only the scenario's own expectations, and needs Docker: tests/run long"]
