@@ -214,7 +214,9 @@ impl<C: Codec> Manager<C> {
             return;
         };
         let mut plan = orchestrator::reconcile(&self.state, &self.observed, &key, &mut self.ids, now);
-        if let Some(holder) = self.state.service(&key).and_then(|it| orchestrator::holder(&self.state, it)) {
+        if let Some(holder) =
+            self.state.service(&key).and_then(|it| orchestrator::holder(&self.state, &self.observed, it, now))
+        {
             self.leader.dependents.entry(holder.key.clone()).or_default().insert(key.clone());
         }
         plan.steps.splice(..0, self.end_finishing(&key));

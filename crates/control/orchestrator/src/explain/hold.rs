@@ -9,7 +9,8 @@ use crate::{
 
 pub(crate) fn outlook(draft: &Draft<'_>) -> Outlook {
     // Until then, its own replicas explain the wait.
-    let holder = visitors::holder(draft.state, draft.service).filter(|_| draft.rollout.available > 0);
+    let holder = visitors::holder(draft.state, draft.observations, draft.service, draft.now)
+        .filter(|_| draft.rollout.available > 0);
     let waiting = holder.filter(|_| draft.held == Held::ByOther).zip(note(draft)).map(|(holder, note)| {
         let service = holder.key.name.clone();
         let stage =
@@ -20,7 +21,13 @@ pub(crate) fn outlook(draft: &Draft<'_>) -> Outlook {
     let room = holder
         .and_then(|other| visitors::unplaced_since(draft.state, other))
         .map(|at| at + visitors::PLACEMENT);
-    let wake_at = room.into_iter().chain(visitors::overlap_end(draft)).filter(|at| *at > draft.now).min();
+    let trusted = holder.and_then(|other| visitors::doubted_until(draft.state, draft.observations, other));
+    let wake_at = room
+        .into_iter()
+        .chain(trusted)
+        .chain(visitors::overlap_end(draft))
+        .filter(|at| *at > draft.now)
+        .min();
     Outlook { waiting_on: waiting.unwrap_or_default(), wake_at }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, Service, Slot};
+use model::{OnFailure, ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, Service, Slot};
 use store::State;
 
 use crate::facts::Facts;
@@ -33,6 +33,12 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
         return before;
     }
     Revision::last_stable(state.revisions(key).filter(|it| may_run(&it.number)).map(Arc::as_ref))
+}
+
+/// Whether a crash can fail a new revision of the service after its replica has been available.
+pub(crate) fn is_watched(service: &Service) -> bool {
+    let update = &service.spec.update;
+    update.watch > update.min_ready && update.on_failure != OnFailure::Continue && service.halt().is_none()
 }
 
 /// Whether no revision of the service was ever rolled out successfully.

@@ -3,16 +3,14 @@
 //! Crashes count until the release of a revision ends or awaits a promotion, also after its own rollout has completed.
 //! Start at [`are_counted`].
 
-use model::{
-    ContainerObserved, Exit, ExitCause, ReleaseChange, ReleaseState, RevisionStatus, RolloutPhase, Timestamp,
-};
+use model::{ContainerObserved, ReleaseChange, ReleaseState, RevisionStatus, RolloutPhase, Timestamp};
 
 use crate::{
     facts::{
         Facts, SlotReplica,
         others::{neighbours, visitors::continues_release},
-        replica::can_never_start,
-        revisions::{is_first_deploy, is_restart},
+        replica::{can_never_start, last_crash, outlives_crash_at},
+        revisions::{is_first_deploy, is_restart, is_watched},
     },
     judge::{Doubt, watch},
 };
@@ -33,7 +31,7 @@ pub(crate) fn are_counted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool 
         return watch::applies(facts) && !is_first_deploy(facts) && !is_over;
     };
     let mut earlier = facts.state.revisions(&service.key).filter(|it| it.number != rollout.to);
-    watch::is_enabled(facts)
+    is_watched(service)
         && release.is_some_and(|(release, part)| {
             let is_own = part.revision == rollout.to || continues_release(facts.state, part, service);
             release.state == ReleaseState::Running && part.change == ReleaseChange::Changed && is_own
@@ -43,14 +41,9 @@ pub(crate) fn are_counted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool 
         && earlier.any(|revision| revision.status == RevisionStatus::Stable)
 }
 
-/// Returns the last exit of a container if its program has failed. A reboot of the host is no fault of the program.
-pub(crate) fn last(container: &ContainerObserved) -> Option<&Exit> {
-    container.last_exit.as_ref().filter(|exit| !exit.cause.is_success() && exit.cause != ExitCause::Unknown)
-}
-
 /// Whether the last crash of a container is news. Earlier ones may be from a time in which none counted.
 pub(crate) fn is_recent(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
-    last(container).is_some_and(|exit| match facts.rollout.phase {
+    last_crash(container).is_some_and(|exit| match facts.rollout.phase {
         // The failure has to last until the release has ended.
         RolloutPhase::Completed { at } => {
             let release = facts.state.release_of(&facts.service.key);
@@ -71,16 +64,11 @@ pub(crate) fn is_excused(facts: &Facts<'_>, container: &ContainerObserved) -> bo
     is_first && !spec.update.fail_fast || outages.any(|outage| outage.ends_after(started))
 }
 
-/// Returns the doubt about a revision after a crash, also an excused one. Its next process may only need as long to crash.
+/// Returns the doubt about a revision after a crash, also an excused one.
 pub(crate) fn doubt(facts: &Facts<'_>) -> Option<Doubt> {
-    let update = &facts.service.spec.update;
     let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
     let end = |new: SlotReplica<'_>| {
-        let seen = new.observed?;
-        let exit = seen.containers.iter().filter_map(last).max_by_key(|exit| exit.at)?;
-        let latest = exit.at + update.healthy_deadline;
-        let proven = seen.ready_since.map_or(latest, |since| since + update.watch + exit.ran_for);
-        are_counted(facts, &new).then(|| proven.min(latest))
+        outlives_crash_at(new.observed?, &facts.service.spec.update).filter(|_| are_counted(facts, &new))
     };
     let until = successors.filter_map(end).max().filter(|until| facts.now < *until)?;
     Some(Doubt { reason: format!("revision {} has crashed; watching it for longer", facts.target), until })

@@ -4,26 +4,19 @@
 //! services of one apply are watched at the same time. A dependent completes after its direct dependencies, so that it can
 //! still be rolled back with them.
 
-use model::{ContainerObserved, ContainerState, Observed, OnFailure, RolloutPhase, Timestamp, WaitingOn};
+use model::{ContainerObserved, ContainerState, Observed, RolloutPhase, Timestamp, WaitingOn};
 
 use crate::facts::{
     Facts, Outlook, SlotReplica,
     others::{neighbours, relations::is_only_watched},
     replica::REPORT_DELAY,
-    revisions::{is_first_deploy, is_unproven},
+    revisions::{is_first_deploy, is_unproven, is_watched},
 };
-
-pub(crate) fn is_enabled(facts: &Facts<'_>) -> bool {
-    let update = &facts.service.spec.update;
-    update.watch > update.min_ready
-        && update.on_failure != OnFailure::Continue
-        && facts.service.halt().is_none()
-}
 
 /// Whether the rollout has to pass the watch.
 pub(crate) fn applies(facts: &Facts<'_>) -> bool {
     let rollout = &facts.rollout;
-    is_enabled(facts)
+    is_watched(facts.service)
         && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
         && (is_first_deploy(facts) || rollout.from.is_some_and(|old| is_unproven(facts, rollout.to, old)))
 }

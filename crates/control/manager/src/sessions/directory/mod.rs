@@ -396,7 +396,7 @@ impl<C: Codec> Manager<C> {
                 | RolloutPhase::RolledBack { .. } => service.revision,
             },
             split: service.split().or_else(|| self.withdrawal(service)),
-            withheld: self.is_withheld(service, &abandoned).then_some(service.revision),
+            withheld: self.is_withheld(service, &abandoned, now).then_some(service.revision),
             aliases: service.spec.aliases.clone(),
             networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
@@ -426,13 +426,13 @@ impl<C: Codec> Manager<C> {
         })
     }
 
-    fn is_withheld(&self, service: &Service, abandoned: &BTreeSet<RevisionNumber>) -> bool {
+    fn is_withheld(&self, service: &Service, abandoned: &BTreeSet<RevisionNumber>, now: Timestamp) -> bool {
         // The old replicas had all visitors before the release or a user has raised their number.
         let record = service.last_release.as_ref().filter(|_| service.spec.scale.is_none());
         let before = record.and_then(|it| it.replaced.as_ref().map(|old| old.spec.replicas).or(it.replicas));
         let needed = before.unwrap_or(u32::MAX).min(service.replicas());
         let is_old = |revision| revision != service.revision && !abandoned.contains(&revision);
-        orchestrator::holder(&self.state, service).is_some()
+        orchestrator::holder(&self.state, &self.observed, service, now).is_some()
             && service.split().is_none()
             && self.can_serve_visitors(service, needed, is_old)
     }

@@ -1,10 +1,11 @@
-//! Routes send visitors to an atomic update only when each of its changed services has an available new replica.
+//! Routes send visitors to an atomic update only when each of its changed services has an available new replica, and
+//! none of those has just crashed.
 //!
 //! Until then, the old replicas of a start-first service with routes stay, and the proxies use only those. A new service
 //! that takes a route over does not complete, so its predecessor keeps that. Calls between services are not held.
 //! A service that starts only after a rollout with routes has ended cannot hold that one.
 //!
-//! Start at [`holder`], which needs only the stored state. [`Facts::held`] has its consequence for a plan.
+//! Start at [`holder`]. [`Facts::held`] has its consequence for a plan.
 
 use std::collections::BTreeSet;
 
@@ -12,30 +13,55 @@ use model::{
     Millis, Release, ReleaseState, ReleasedService, RestartWhen, RevisionNumber, RevisionStatus,
     RolloutPhase, Service, ServiceKey, Strategy, Timestamp, UpdateOrder,
 };
-use store::State;
+use store::{Observations, State};
 
-use crate::facts::{Facts, Held, RolloutLimits, others::handovers, traffic::has_visitors};
+use crate::facts::{
+    Facts, Held, RolloutLimits, others::handovers, replica::outlives_crash_at, revisions::is_watched,
+    traffic::has_visitors,
+};
 
 /// The time after which a new replica without a node holds no old replicas. It may need their room.
 pub(crate) const PLACEMENT: Millis = Millis::from_secs(2);
 
-/// Returns a service without an available new replica that keeps visitors from the new revision of `service`. That is
+/// Returns a service without a trusted new replica that keeps visitors from the new revision of `service`. That is
 /// `service` itself only if there is no other one.
-pub fn holder<'a>(state: &'a State, service: &'a Service) -> Option<&'a Service> {
+pub fn holder<'a>(
+    state: &'a State,
+    observed: &Observations,
+    service: &'a Service,
+    now: Timestamp,
+) -> Option<&'a Service> {
     let release = release_with_visitors(state, service)?;
     let others = || {
         let lacking = changed(state, release).rev().filter(|other| lacks_replica(release, other));
         lacking.filter(|other| other.key != service.key && may_hold(state, release, other, service))
     };
     let other = others().find(|other| unplaced_since(state, other).is_none()).or_else(|| others().next());
+    let has_crashed = |other: &&Service| {
+        other.key != service.key && doubted_until(state, observed, other).is_some_and(|until| now < until)
+    };
+    // The new replicas keep their visitors if they have replaced all old ones.
+    let has_old =
+        state.replicas_of(&service.key).any(|it| it.fills_slot() && it.revision != service.revision);
+    let is_open = release.state == ReleaseState::Running && has_old;
+    let other = other.or_else(|| changed(state, release).filter(|_| is_open).find(has_crashed));
     let is_failing = release.has_to_return() && !release.is_over();
     other.or((service.rollout.available == 0 || is_failing).then_some(service))
+}
+
+/// Returns the time until which a crash of a new replica lets a service hold visitors.
+pub(crate) fn doubted_until(state: &State, observed: &Observations, service: &Service) -> Option<Timestamp> {
+    let is_update = service.rollout.from.is_some() && is_watched(service) && !service.spec.is_job();
+    let new = state
+        .replicas_of(&service.key)
+        .filter(|it| is_update && it.fills_slot() && it.revision == service.rollout.to);
+    new.filter_map(|replica| outlives_crash_at(observed.replica(replica.id)?, &service.spec.update)).max()
 }
 
 /// Returns how the release of a service affects its old replicas.
 pub(crate) fn held(facts: &Facts<'_>) -> Held {
     let Some(release) = release_with_visitors(facts.state, facts.service) else { return Held::No };
-    match holder(facts.state, facts.service) {
+    match holder(facts.state, facts.observations, facts.service, facts.now) {
         Some(other) if other.key == facts.service.key => Held::Until(facts.now),
         Some(other) if unplaced_since(facts.state, other).is_none_or(|at| facts.now < at + PLACEMENT) => {
             Held::ByOther
