@@ -131,7 +131,7 @@ fn taking_back_a_release_downgrades_no_data_unasked_and_repeats_no_job() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     let services = r"
-  db: {<<: *idle, image: '${IMAGE:-box}:1', command: sh -c 'echo >>/data/starts; exec sleep 9999', volumes: ['data:/data']}
+  db: {<<: *idle, image: '${IMAGE:-box}:1', command: sh -c 'echo >>/data/starts.db; exec sleep 9999', volumes: ['data:/data']}
   migrate: {image: 'box:1', command: 'echo ${V:-1}'}
   web:
     <<: *idle
@@ -142,14 +142,11 @@ volumes: {data: {}}";
     shop.write(services);
     shop.ok("wharf up -d");
     shop.write(&format!("\n  extra: *idle{services}"));
-    shop.says(
-        "V=2 IMAGE=db wharf up -d --atomic",
-        4,
-        &["not ready within 11s", "older image of shop/db", "--downgrade"],
-    );
+    shop.says("V=2 IMAGE=db wharf up -d --atomic", 3, &["not ready within 11s", "shop/db keeps revision 2"]);
+    shop.says("wharf get services extra", 1, &[]);
     shop.says("wharf rollout undo db --release=1", 2, &["its last one is"]);
-    shop.says("wharf rollout undo db --release --downgrade", 2, &["deletes", "shop/extra"]);
-    shop.says("wharf rollout undo db $(wharf rollout undo db --release 2>&1 | grep -o -e '--release=[0-9]*') --downgrade --wait", 0, &["shop/extra was new"]);
+    shop.says("wharf rollout undo db --release", 1, &["older image of shop/db", "--downgrade=db"]);
+    shop.says("wharf rollout undo db --release --downgrade", 0, &["shop/db returns to revision 1"]);
     shop.write(services);
     shop.ok("wharf diff -f . --prune");
     assert_eq!(shop.ok("wharf get runs migrate --no-headers | wc -l"), "2\n");
@@ -161,14 +158,14 @@ fn a_release_that_allows_downgrades_itself_returns_to_the_older_image() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     let services = r"
-  db: {<<: *idle, command: sh -c 'echo >>/data/starts; exec sleep 9999', volumes: ['data:/data']}
+  db: {<<: *idle, command: sh -c 'echo >>/data/starts.db; exec sleep 9999', volumes: ['data:/data']}
 volumes: {data: {}}";
     shop.write(services);
     shop.ok("wharf up -d");
     let crashing = services.replace("exec sleep 9999'", "exit 1', image: 'db:1', restart: always");
     shop.write(&crashing.replace("data: {}", "data: {x-wharf: {allowDowngrade: true}}"));
     shop.says("wharf up -d", 3, &["was taken back"]);
-    shop.ok("wharf exec db -- cat /data/starts");
+    shop.ok("wharf exec db -- cat /data/starts.db");
     hosts.end();
 }
 
@@ -180,7 +177,7 @@ fn a_slow_upgrade_outlasts_its_deadlines_and_further_deploys_and_then_serves() {
         r"
   db:
     <<: *idle
-    command: sh -c 'echo ${V:-1} >>/data/starts; exec sleep 9999'
+    command: sh -c 'echo ${V:-1} >>/data/starts.db; exec sleep 9999'
     volumes: ['data:/data']
     healthcheck: {test: 'test ${V:-1} = 1 -o -e /data/upgraded', interval: 1s}
     x-wharf: {update: {healthyDeadline: '${DEADLINE:-300}s', progressDeadline: '${PROGRESS:-600}s'}}
@@ -189,11 +186,11 @@ volumes: {data: {}}",
     );
     shop.ok("wharf up -d");
     let upgrade = "V=2 DEADLINE=4 PROGRESS=8 wharf up -d";
-    shop.says(&format!("{upgrade} --atomic"), 4, &["probe fails", "is late", "nothing was taken back"]);
+    shop.says(&format!("{upgrade} --atomic"), 4, &["probe fails", "is late", "shop/web runs revision 1"]);
     shop.says(&format!("{upgrade} --timeout 3s"), 5, &["may be upgrading its data"]);
     shop.ok("wharf exec db -- sh -c 'echo >/data/upgraded'; wharf rollout status web --wait");
     shop.says("wharf exec web -- sh -c set", 0, &["V='2'"]);
-    assert_eq!(shop.ok("wharf exec db -- cat /data/starts"), "1\n2\n");
+    assert_eq!(shop.ok("wharf exec db -- cat /data/starts.db"), "1\n2\n");
     hosts.end();
 }
 

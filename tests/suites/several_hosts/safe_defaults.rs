@@ -5,7 +5,7 @@ use tests::{Hosts, hosts::FIRST_SERVER, project::Project};
 const SET_UP_BACKUPS: &str = "mkdir $TMPDIR/backups; wharf backup setup $TMPDIR/backups --key $TMPDIR/key";
 
 #[test]
-fn an_older_image_returns_only_to_data_that_the_newer_one_has_not_changed() {
+fn an_older_image_returns_only_to_a_database_that_the_newer_one_has_not_changed() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     let write = |image: &str, script: &str| {
@@ -13,15 +13,19 @@ fn an_older_image_returns_only_to_data_that_the_newer_one_has_not_changed() {
             "\n  db: {{<<: *idle, image: '{image}', command: [sh, -c, '{script}'], volumes: ['data:/data']}}\nvolumes: {{data: }}"
         ));
     };
-    write("box:1", "test -e /data/format || echo 1 >/data/format; exec sleep 9999");
+    write("box:1", "test -e /data/format.db || echo 1 >/data/format.db; exec sleep 9999");
     shop.ok("wharf up -d");
 
-    write("db:1", "cat /data/format; exit 1");
+    write("db:1", "cat /data/format.db; date >>/data/app.log; exit 1");
     shop.says("wharf up -d", 3, &[]);
-    shop.wait_for("wharf exec db -- sh -c 'echo format $(cat /data/format)'", "format 1");
+    shop.wait_for("wharf exec db -- sh -c 'echo format $(cat /data/format.db)'", "format 1");
 
-    write("db:1", "echo 2 >/data/format; exit 1");
-    shop.says("wharf up -d", 4, &["may have changed the data in /data"]);
+    write("db:1", "echo 2 >/data/format.db; exit 1");
+    shop.says(
+        "wharf up -d",
+        4,
+        &["may have changed a database in /data", "shop/db runs revision 3", "--downgrade"],
+    );
     shop.says("wharf get services | grep box:1", 1, &[]);
 
     write("box:1", "exec sleep 8888");
@@ -29,12 +33,25 @@ fn an_older_image_returns_only_to_data_that_the_newer_one_has_not_changed() {
     {
         shop.says(command, 1, &["older image of shop/db", "--downgrade"]);
     }
-    shop.ok("wharf rollout undo db --downgrade; wharf up -d");
+    shop.says("wharf up -d --yes", 1, &["--downgrade=db"]);
+    shop.ok("wharf up -d --downgrade");
+
+    // Without a known database, only a volume that says so prevents the rollback.
+    let guarded = |image, script| {
+        shop.write(&format!(
+            "\n  notes: {{<<: *idle, image: '{image}', command: [sh, -c, '{script}'], volumes: ['notes:/notes']}}
+volumes: {{notes: {{x-wharf: {{allowDowngrade: false}}}}}}"
+        ));
+    };
+    guarded("box:1", "exec sleep 9999");
+    shop.ok("wharf up -d");
+    guarded("db:1", "echo 2 >/notes/format; exit 1");
+    shop.says("wharf up -d", 4, &["may have changed a database in /notes"]);
     hosts.end();
 }
 
 #[test]
-fn a_release_is_not_taken_back_to_data_that_its_image_saves_when_it_ends() {
+fn a_cache_that_saves_when_it_stops_keeps_running_while_its_release_is_taken_back() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     shop.write(
@@ -44,7 +61,7 @@ fn a_release_is_not_taken_back_to_data_that_its_image_saves_when_it_ends() {
     image: $IMAGE
     stop_grace_period: 1m
     environment: [IMAGE]
-    command: [sh, -c, 'trap "echo $$IMAGE >/data/dump; exit" TERM; cat /data/dump; sleep 9999 & wait']
+    command: [sh, -c, 'trap "echo $$IMAGE >/data/dump.rdb; exit" TERM; sleep 9999 & wait']
     volumes: ['data:/data']
   web:
     <<: *idle
@@ -55,11 +72,14 @@ fn a_release_is_not_taken_back_to_data_that_its_image_saves_when_it_ends() {
 volumes: {data: }"#,
     );
     shop.ok("IMAGE=box:1 wharf up -d");
-    shop.says("IMAGE=db:1 wharf up -d", 4, &["may have changed the data in /data when it ended"]);
-    shop.says("wharf exec cache -- true", 125, &["not running"]);
+    shop.says("IMAGE=db:1 wharf up -d", 3, &["was taken back", "shop/cache keeps revision 2"]);
+    assert_eq!(shop.ok("wharf exec cache -- sh -c 'echo $IMAGE; cat /data/dump.rdb'"), "db:1\nbox:1\n");
+    assert_eq!(shop.ok("wharf exec web -- sh -c 'echo $IMAGE'"), "box:1\n");
+    shop.says("wharf rollout status", 3, &["shop/cache: kept, revision 2"]);
 
-    shop.ok("IMAGE=db:1 wharf up -d cache");
-    assert_eq!(shop.ok("wharf exec cache -- cat /data/dump"), "db:1\n");
+    // The cache has not failed, so it has to be named.
+    shop.says("IMAGE=box:1 wharf up -d --downgrade", 1, &["--downgrade=cache"]);
+    shop.ok("IMAGE=box:1 wharf up -d --downgrade=cache");
     hosts.end();
 }
 

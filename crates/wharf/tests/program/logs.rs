@@ -97,7 +97,7 @@ fn a_failed_deployment_shows_container_exits_with_their_last_log_lines() {
     | no DATABASE_URL·2J
   web.1 exited after 1.5s: exit code 1 (same last log lines)
   web.1 could not be started: no such program
-✗ web revision 2 failed and the rollout is paused: web.1@2 failed
+✗ web revision 2 failed: web.1@2 failed; the rollout is paused
 ";
     assert!(applied.stdout.ends_with(expected), "exits from before the rollout are omitted: {applied:#?}");
     fake.stop();

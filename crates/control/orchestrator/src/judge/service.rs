@@ -46,9 +46,7 @@ pub fn verdict_of_rollout(service: &Service) -> Verdict {
         RolloutPhase::Paused { cause: PauseCause::User, .. } => {
             Reason::Paused.with(format!("was paused by a user on its way to revision {to}"))
         }
-        RolloutPhase::Paused { reason, .. } => {
-            Reason::Paused.with(format!("revision {to} failed and the rollout is paused: {reason}"))
-        }
+        RolloutPhase::Paused { reason, .. } => Reason::Paused.with(format!("revision {to} failed: {reason}")),
     })
 }
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use model::{
-    Mode, RevisionNumber, RevisionStatus, RolloutPhase, RunResult, Service, ServiceKey, Timestamp,
-    Unplaceable, WaitingOn,
+    Mode, PauseCause, RevisionNumber, RevisionStatus, RolloutPhase, RunResult, Service, ServiceKey,
+    Timestamp, Unplaceable, WaitingOn,
     verdict::{self, Failure, Reason},
 };
 
@@ -106,7 +106,7 @@ pub fn doubt(found: &ServiceView, began: Timestamp) -> Option<Doubt> {
 
 /// Adds the next step to a failure.
 fn advised(found: &ServiceView, Failure { reason, text }: &Failure) -> (Outcome, String) {
-    let key = &found.service.key;
+    let Service { key, rollout, .. } = &found.service;
     let advice = match reason {
         Reason::Run => "; apply it again to retry".to_owned(),
         Reason::UnknownRun => {
@@ -116,6 +116,9 @@ fn advised(found: &ServiceView, Failure { reason, text }: &Failure) -> (Outcome,
             "; the rollout continues when it is ready. `wharf rollout status {key} --wait` waits for that, and another \
              deploy replaces it"
         ),
+        Reason::Paused if !matches!(rollout.phase, RolloutPhase::Paused { cause: PauseCause::User, .. }) => {
+            "; the rollout is paused".to_owned()
+        }
         Reason::NoNode => placements(found).next().map(conversion_advice).unwrap_or_default(),
         Reason::RolledBack
         | Reason::Paused

@@ -12,8 +12,7 @@ pub(super) fn failed_and_kept(release: &Release, undo: &Change) -> Option<String
     let failed = release.failures().map(|(part, _)| &part.key);
     let kept = Vec::from_iter(failed.filter(|key| undo.kept.contains(key)));
     Some(format!(
-        "the older image of {} was not started, because the newer one may have changed its database; if it can read that \
-         database, run `{}`",
+        "if the older image of {} can read the database that the newer one has left, run `{}`",
         first_few(&kept, 5),
         model::downgrade_command(kept.first()?, release.number)
     ))
@@ -66,15 +65,13 @@ pub(super) fn taken_back(state: &State, release: &Release, deleted: &[VolumeKey]
     let changed = release.changes().filter(|part| part.change == ReleaseChange::Changed);
     let services = changed.filter_map(|part| state.service(&part.key));
     let kept = services.filter(|service| release.has_kept(service) && !state.stays_as_script(service));
-    let kept = kept.map(|service| {
-        format!(
-            "{} keeps revision {}, because its older image may not read its database",
-            service.key, service.revision
-        )
-    });
+    let kept =
+        Vec::from_iter(kept.map(|service| format!("{} keeps revision {}", service.key, service.revision)));
+    let kept = (!kept.is_empty())
+        .then(|| format!("{}, because an older image may not read the database", first_few(&kept, 20)));
     let volumes = deleted.first().map(|first| {
         let (names, namespace) = (first_few(deleted, 5), &first.namespace);
         format!("its new volumes were deleted: {names}; for a day, `wharf volume ls -n {namespace}` shows how to get them back")
     });
-    kept.chain(volumes).reduce(|first, second| format!("{first}; {second}"))
+    kept.into_iter().chain(volumes).reduce(|first, second| format!("{first}; {second}"))
 }

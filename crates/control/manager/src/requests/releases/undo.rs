@@ -240,12 +240,11 @@ impl<C: Codec> Manager<C> {
         has_effect: bool,
     ) -> Result<(), RequestError> {
         let has_consent = undo.downgrades != Downgrades::default();
-        let is_meant = |service: &&&Service| {
-            !has_effect
-                || self.proposed_state().has_failed(service)
-                || !has_consent && self.proposed_state().is_site(service)
-        };
-        let meant = Vec::from_iter(kept.iter().filter(is_meant).map(|service| service.key.clone()));
+        let state = self.proposed_state();
+        let mut meant = kept.to_vec();
+        meant.retain(|service| state.has_failed(service) || !has_consent && state.is_site(service));
+        let meant = if meant.is_empty() && !has_effect { kept } else { &meant };
+        let meant = Vec::from_iter(meant.iter().map(|service| service.key.clone()));
         if meant.is_empty() { Ok(()) } else { Err(DataError::NeedsDowngrade(meant).into()) }
     }
 
