@@ -145,7 +145,7 @@ volumes: {data: {}}";
     shop.says("V=2 IMAGE=db wharf up -d --atomic", 3, &["not ready within 11s", "shop/db keeps revision 2"]);
     shop.says("wharf get services extra", 1, &[]);
     shop.says("wharf rollout undo db --release=1", 2, &["its last one is"]);
-    shop.says("wharf rollout undo db --release", 1, &["older image of shop/db", "--downgrade=db"]);
+    shop.says("wharf rollout undo db --release", 1, &["older image of shop/db", "--downgrade=shop/db"]);
     shop.says("wharf rollout undo db --release --downgrade", 0, &["shop/db returns to revision 1"]);
     shop.write(services);
     shop.ok("wharf diff -f . --prune");

@@ -33,7 +33,7 @@ fn an_older_image_returns_only_to_a_database_that_the_newer_one_has_not_changed(
     {
         shop.says(command, 1, &["older image of shop/db", "--downgrade"]);
     }
-    shop.says("wharf up -d --yes", 1, &["--downgrade=db"]);
+    shop.says("wharf up -d --yes", 1, &["--downgrade=shop/db"]);
     shop.ok("wharf up -d --downgrade");
 
     // Without a known database, only a volume that says so prevents the rollback.
@@ -78,7 +78,7 @@ volumes: {data: }"#,
     shop.says("wharf rollout status", 3, &["shop/cache: kept, revision 2"]);
 
     // The cache has not failed, so it has to be named.
-    shop.says("IMAGE=box:1 wharf up -d --downgrade", 1, &["--downgrade=cache"]);
+    shop.says("IMAGE=box:1 wharf up -d --downgrade", 1, &["--downgrade=shop/cache"]);
     shop.ok("IMAGE=box:1 wharf up -d --downgrade=cache");
     hosts.end();
 }

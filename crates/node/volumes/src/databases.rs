@@ -20,7 +20,7 @@ use crate::{
     tree::{self, Handle, Peek},
 };
 
-/// The number of folders that are searched, those near the top first.
+/// The number of folders that are searched: first those whose names suggest data, and then those near the top.
 const SEARCHED_FOLDERS: usize = 500;
 /// Of each folder, so many subfolders are searched and so many files are opened. Those beyond are usually more of the
 /// same, such as uploads. The names of all files count.
@@ -29,7 +29,7 @@ const SAMPLE: usize = 100;
 const MAX_WATCHES: usize = 1_000;
 
 /// The databases that a volume has had at any search. One that is gone has changed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Databases(BTreeSet<(Vec<u8>, Kind)>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +49,30 @@ pub struct DatabaseWatch {
     folders: usize,
 }
 
+/// The chance of a database in a folder, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Promise {
+    Data,
+    Unknown,
+    /// Uploads are spread over folders with such names.
+    Number,
+}
+
+impl Promise {
+    fn of(name: &[u8]) -> Promise {
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        if ["db", "data", "database", "databases", "sqlite", "pgdata", "var", "storage"]
+            .contains(&name.as_str())
+        {
+            Promise::Data
+        } else if name.len() <= 2 || name.contains(|c: char| c.is_ascii_digit()) {
+            Promise::Number
+        } else {
+            Promise::Unknown
+        }
+    }
+}
+
 impl Databases {
     /// Treats all files of a volume as one database.
     pub fn of_all_files() -> Databases {
@@ -64,7 +88,15 @@ impl Databases {
         for _ in 0..SEARCHED_FOLDERS {
             let Some(path) = waiting.pop_front() else { break };
             if let Some(folder) = volume.tree().find(&path)?.filter(Handle::is_directory) {
-                waiting.extend(self.search_folder(volume, &path, &folder)?);
+                let mut subfolders = self.search_folder(volume, &path, &folder)?;
+                subfolders.sort_unstable_by_key(|(promise, _)| *promise);
+                for (promise, inner) in subfolders.into_iter().take(SAMPLE) {
+                    if promise == Promise::Data {
+                        waiting.push_front(inner)
+                    } else {
+                        waiting.push_back(inner)
+                    }
+                }
             }
         }
         Ok(())
@@ -76,7 +108,7 @@ impl Databases {
         volume: &LocalVolume,
         path: &[u8],
         folder: &Handle,
-    ) -> Result<Vec<Vec<u8>>, Error> {
+    ) -> Result<Vec<(Promise, Vec<u8>)>, Error> {
         let shown = volume.tree().shown(path);
         let (mut subfolders, mut opened) = (Vec::new(), 0);
         for entry in folder.open(OFlags::DIRECTORY).and_then(Dir::new).at("list", &shown)? {
@@ -87,8 +119,8 @@ impl Databases {
                 continue;
             }
             // Some file systems do not tell the types of entries.
-            if matches!(kind, FileType::Directory | FileType::Unknown) && subfolders.len() < SAMPLE {
-                subfolders.push(inner.clone());
+            if matches!(kind, FileType::Directory | FileType::Unknown) {
+                subfolders.push((Promise::of(name), inner.clone()));
             }
             if !matches!(kind, FileType::RegularFile | FileType::Unknown) {
                 continue;
@@ -109,8 +141,8 @@ impl Databases {
         Ok(subfolders)
     }
 
-    /// Compares the databases with a time of the file system's clock. Owners and modes do not count. With a watch, no
-    /// later change of an unchanged database goes unnoticed.
+    /// Compares the databases with a time of the file system's clock. Owners and modes do not count. A watch notices
+    /// later writes, except those to mapped memory.
     pub fn compare(
         &self,
         volume: &LocalVolume,

@@ -1,6 +1,6 @@
 //! Recognizes the files of databases, by their names and their first bytes. Start at [`recognize`].
 //!
-//! This is a guess. A file that is mistaken for a database only makes wharf refuse something, so doubtful names count.
+//! This is a guess. A false match costs a question before a downgrade, and a missed database may be damaged by one.
 
 /// The number of bytes at the start of a file that can identify it.
 pub const HEAD_BYTES: usize = 20;
@@ -55,7 +55,9 @@ const SIGNATURES: [(usize, &[u8], Kind); 4] = [
 ///
 /// `head` returns up to [`HEAD_BYTES`] of its content, and is called only if the name says nothing.
 pub fn recognize(name: &str, head: impl FnOnce() -> Vec<u8>) -> Option<Kind> {
-    let is_numbered = |start: &&str| name.strip_prefix(start).is_some_and(|rest| !rest.is_empty());
+    let is_numbered = |start: &&str| {
+        name.strip_prefix(start).is_some_and(|rest| !rest.trim_end_matches(".log").contains('.'))
+    };
     let extension = name.rsplit_once('.').map(|(_, extension)| extension);
     if SERVER_MARKERS.contains(&name) {
         Some(Kind::ServerMarker)
@@ -63,7 +65,7 @@ pub fn recognize(name: &str, head: impl FnOnce() -> Vec<u8>) -> Option<Kind> {
         Some(Kind::Marker)
     } else if name == "dump.rdb" {
         Some(Kind::Snapshot)
-    } else if extension.is_some_and(|extension| EXTENSIONS.contains(&extension)) {
+    } else if extension.is_some_and(|extension| EXTENSIONS.contains(&extension)) && name != "Thumbs.db" {
         Some(Kind::File)
     } else {
         let head = head();
@@ -101,6 +103,8 @@ mod tests {
             ("dump.rdb", b"", Some(Kind::Snapshot)),
             ("cache.rdb", b"REDIS0012", Some(Kind::Snapshot)),
             ("stats.rdb", b"\0\0\x01", None),
+            ("Thumbs.db", b"", None),
+            ("segments_1.ts", b"", None),
             ("photo.jpg", b"\xff\xd8\xff", None),
             ("production.log", b"REDIS is down", None),
             ("MANIFEST.in", b"include", None),

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Author, ContentId, Digest, Generation, Millis, Name, ObjectKey, RevisionNumber, Service, ServiceKey,
-    Timestamp, ValueSetKey,
+    Author, ContentId, Digest, Generation, LastRelease, Millis, Name, ObjectKey, RevisionNumber, Service,
+    ServiceKey, Timestamp, ValueSetKey,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,11 +185,10 @@ impl Release {
 
     /// Whether the way back has passed over a service, which still has the revision of this release.
     pub fn has_kept(&self, service: &Service) -> bool {
-        let rollout = &service.rollout;
+        let is_last = |last: &LastRelease| last.number <= self.number && last.from != Some(last.to);
         self.is_back_in(&service.key.namespace)
             && self.changes().any(|part| part.key == service.key && part.revision == service.revision)
-            && rollout.from != Some(rollout.to)
-            && rollout.started_at <= self.started_at
+            && service.last_release.as_ref().is_some_and(is_last)
     }
 
     /// Returns its first change in each namespace in which it is not back. Each of these needs its own undo.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    LastRelease, Name, PauseCause, Release, ReleaseState, ReplicaTemplate, Revision, RevisionNumber,
-    RolloutPhase, Service, ServiceKey,
+    FailureKind, LastRelease, Name, PauseCause, Release, ReleaseState, ReplicaTemplate, Revision,
+    RevisionNumber, RolloutPhase, Service, ServiceKey,
     rollout::{as_released, without_secrets},
 };
 
@@ -45,14 +45,24 @@ impl State {
         later.any(|it| it.services.iter().any(|part| release.service(&part.key).is_some()))
     }
 
+    /// Returns the failure of a revision in the last release of its service before the one with this number.
+    pub fn failure_before(
+        &self,
+        number: u64,
+        key: &ServiceKey,
+        revision: RevisionNumber,
+    ) -> Option<FailureKind> {
+        let part = self.releases().rev().filter(|it| it.number < number).find_map(|it| it.service(key))?;
+        Some(part.failure.as_ref().filter(|_| part.revision == revision)?.kind)
+    }
+
     /// Whether the revision of a service has failed its rollout or its release.
     pub fn has_failed(&self, service: &Service) -> bool {
-        let part = self.release_of(&service.key).and_then(|it| it.service(&service.key));
         let is_paused = matches!(
             service.rollout.phase,
             RolloutPhase::Paused { cause: PauseCause::Failure | PauseCause::ErrorRate, .. }
         );
-        is_paused || part.is_some_and(|part| part.revision == service.revision && part.failure.is_some())
+        is_paused || self.failure_before(u64::MAX, &service.key, service.revision).is_some()
     }
 
     /// Whether the undo of its last release leaves a service as it is, because it is a script that has done its work.

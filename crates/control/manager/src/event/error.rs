@@ -213,7 +213,7 @@ pub enum DataError {
         "the older image of {} would start on a database that the newer one may have changed, so nothing was changed; if \
          it can read that database, add `--downgrade={}`",
         model::listing::first_few(.0, 10),
-        Vec::from_iter(.0.iter().map(|key| key.name.as_str())).join(",")
+        Vec::from_iter(.0.iter().map(|key| format!("{}/{}", key.namespace, key.name))).join(",")
     )]
     NeedsDowngrade(Vec<ServiceKey>),
     #[error(

@@ -21,7 +21,8 @@ pub(crate) fn outlook(draft: &Draft<'_>) -> Outlook {
     let room = holder
         .and_then(|other| visitors::unplaced_since(draft.state, other))
         .map(|at| at + visitors::PLACEMENT);
-    let trusted = holder.and_then(|other| visitors::doubted_until(draft.state, draft.observations, other));
+    let trusted =
+        holder.and_then(|other| visitors::doubted_until(draft.state, draft.observations, other, draft.now));
     let wake_at = room
         .into_iter()
         .chain(trusted)

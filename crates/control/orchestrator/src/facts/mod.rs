@@ -11,6 +11,7 @@ mod eviction;
 mod limits;
 
 pub(crate) mod counts;
+pub(crate) mod crashes;
 pub(crate) mod others;
 pub(crate) mod replica;
 pub(crate) mod revisions;

@@ -1,9 +1,6 @@
 //! The history of one replica: its exits, its age and its deadline.
 
-use model::{
-    ContainerObserved, ContainerState, Exit, ExitCause, Millis, Observed, Phase, Slot, Timestamp,
-    UpdatePolicy,
-};
+use model::{ContainerObserved, ContainerState, ExitCause, Millis, Observed, Phase, Slot, Timestamp};
 
 use crate::facts::{
     Facts, SlotReplica,
@@ -37,18 +34,6 @@ pub(crate) fn healthy_due(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Optio
 pub(crate) fn awaits_founder(facts: &Facts<'_>, member: &SlotReplica<'_>) -> bool {
     let earlier = || rollback_target(facts.state, facts.service, facts.target);
     member.slot != Slot::FIRST && earlier().is_some_and(|revision| ends_group(facts, revision))
-}
-
-/// Returns the last exit of a container if its program has failed. A reboot of the host is no fault of the program.
-pub(crate) fn last_crash(container: &ContainerObserved) -> Option<&Exit> {
-    container.last_exit.as_ref().filter(|exit| !exit.cause.is_success() && exit.cause != ExitCause::Unknown)
-}
-
-/// Returns when a replica is trusted again after its last crash. Its next process may only need as long to crash.
-pub(crate) fn outlives_crash_at(seen: &Observed, update: &UpdatePolicy) -> Option<Timestamp> {
-    let exit = seen.containers.iter().filter_map(last_crash).max_by_key(|exit| exit.at)?;
-    let latest = exit.at + update.healthy_deadline;
-    Some(seen.ready_since.map_or(latest, |since| latest.min(since + update.watch + exit.ran_for)))
 }
 
 /// Returns the first container that ended at least twice.

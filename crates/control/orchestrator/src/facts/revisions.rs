@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use model::{OnFailure, ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, Service, Slot};
+use model::{
+    OnFailure, ReplicaTemplate, Revision, RevisionNumber, RevisionStatus, RolloutPhase, Service, Slot,
+};
 use store::State;
 
 use crate::facts::Facts;
@@ -39,6 +41,14 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
 pub(crate) fn is_watched(service: &Service) -> bool {
     let update = &service.spec.update;
     update.watch > update.min_ready && update.on_failure != OnFailure::Continue && service.halt().is_none()
+}
+
+/// Whether the rollout has to pass the watch.
+pub(crate) fn needs_watch(facts: &Facts<'_>) -> bool {
+    let rollout = &facts.rollout;
+    is_watched(facts.service)
+        && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
+        && (is_first_deploy(facts) || rollout.from.is_some_and(|old| is_unproven(facts, rollout.to, old)))
 }
 
 /// Whether no revision of the service was ever rolled out successfully.

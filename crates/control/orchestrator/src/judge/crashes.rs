@@ -1,45 +1,17 @@
-//! Crashes of new replicas: for how long they count, which of them are excused, and how long one leaves a doubt.
-//!
-//! Crashes count until the release of a revision ends or awaits a promotion, also after its own rollout has completed.
-//! Start at [`are_counted`].
+//! Decides which crashes of a new replica can fail it. `facts::crashes` says for how long they count.
 
-use model::{ContainerObserved, ReleaseChange, ReleaseState, RevisionStatus, RolloutPhase, Timestamp};
+use model::{ContainerObserved, RolloutPhase, Timestamp};
 
 use crate::{
     facts::{
-        Facts, SlotReplica,
-        others::{neighbours, visitors::continues_release},
-        replica::{can_never_start, last_crash, outlives_crash_at},
-        revisions::{is_first_deploy, is_restart, is_watched},
+        Facts,
+        crashes::{doubted_until, last_crash},
+        others::neighbours,
+        replica::can_never_start,
+        revisions::is_first_deploy,
     },
-    judge::{Doubt, watch},
+    judge::Doubt,
 };
-
-/// Whether the crashes of a replica that has been available can fail its revision. First deploys tolerate them.
-pub(crate) fn are_counted(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
-    let (service, rollout) = (facts.service, &facts.rollout);
-    let mut releases = facts.state.open_releases().rev();
-    let release = releases.find_map(|release| Some((release, release.service(&service.key)?)));
-    if replica.revision != rollout.to
-        || release.is_some_and(|(it, _)| it.state == ReleaseState::AwaitsPromotion)
-    {
-        return false;
-    }
-    let RolloutPhase::Completed { .. } = rollout.phase else {
-        // A blue-green rollout keeps its old replicas long after its release.
-        let is_over = service.awaits_promotion() || store::has_switched(service) && release.is_none();
-        return watch::applies(facts) && !is_first_deploy(facts) && !is_over;
-    };
-    let mut earlier = facts.state.revisions(&service.key).filter(|it| it.number != rollout.to);
-    is_watched(service)
-        && release.is_some_and(|(release, part)| {
-            let is_own = part.revision == rollout.to || continues_release(facts.state, part, service);
-            release.state == ReleaseState::Running && part.change == ReleaseChange::Changed && is_own
-        })
-        // Scaling begins a rollout too, so the record of the release has the earlier revision.
-        && service.last_release.as_ref().and_then(|it| it.from).is_some_and(|old| !is_restart(facts, rollout.to, old))
-        && earlier.any(|revision| revision.status == RevisionStatus::Stable)
-}
 
 /// Whether the last crash of a container is news. Earlier ones may be from a time in which none counted.
 pub(crate) fn is_recent(facts: &Facts<'_>, container: &ContainerObserved) -> bool {
@@ -66,10 +38,6 @@ pub(crate) fn is_excused(facts: &Facts<'_>, container: &ContainerObserved) -> bo
 
 /// Returns the doubt about a revision after a crash, also an excused one.
 pub(crate) fn doubt(facts: &Facts<'_>) -> Option<Doubt> {
-    let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
-    let end = |new: SlotReplica<'_>| {
-        outlives_crash_at(new.observed?, &facts.service.spec.update).filter(|_| are_counted(facts, &new))
-    };
-    let until = successors.filter_map(end).max().filter(|until| facts.now < *until)?;
+    let until = doubted_until(facts)?;
     Some(Doubt { reason: format!("revision {} has crashed; watching it for longer", facts.target), until })
 }

@@ -5,6 +5,7 @@ use model::{ContainerObserved, ContainerState, ExitCause, Millis, Observed, OnFa
 use crate::{
     facts::{
         Facts, SlotReplica,
+        crashes::are_counted,
         replica::{ended_twice, ends, healthy_due},
     },
     judge::{crashes, watch},
@@ -16,7 +17,7 @@ pub(crate) fn cause(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Option<Stri
     let min_ready = facts.service.spec.update.min_ready;
     let was_available = seen.was_ever_ready_for(min_ready, facts.now);
     if was_available && replica.closed_port.is_none() && !replica.ended_early {
-        let is_judged = watch::covers(facts, replica) || crashes::are_counted(facts, replica);
+        let is_judged = watch::covers(facts, replica) || are_counted(facts, replica);
         return is_judged.then(|| of_available(facts, replica))?;
     }
     let early = || {

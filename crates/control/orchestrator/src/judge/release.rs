@@ -17,7 +17,7 @@ use super::{
     crashes, failure,
     service::{Judge, PATIENCE, PATIENCE_WITH_NODES, doubt, has_replica, verdict_of_rollout},
 };
-use crate::facts::{Facts, counts::counts, others::visitors::continues_release, trial};
+use crate::facts::{Facts, counts::counts, crashes::are_counted, others::visitors::continues_release, trial};
 
 /// The result of one service in a release.
 #[derive(Debug)]
@@ -183,7 +183,7 @@ impl Judge<'_> {
         let RolloutPhase::Completed { .. } = service.rollout.phase else { return None };
         let facts = Facts::new(self.state, self.observed, service, self.now);
         let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));
-        let mut judged = successors.filter(|replica| crashes::are_counted(&facts, replica));
+        let mut judged = successors.filter(|replica| are_counted(&facts, replica));
         match judged.find_map(|replica| failure::of_available(&facts, &replica)) {
             Some(reason) => Some(Standing::Failed(
                 Reason::Crashes.with(format!("revision {} failed: {reason}", facts.target)),

@@ -10,16 +10,8 @@ use crate::facts::{
     Facts, Outlook, SlotReplica,
     others::{neighbours, relations::is_only_watched},
     replica::REPORT_DELAY,
-    revisions::{is_first_deploy, is_unproven, is_watched},
+    revisions::{is_first_deploy, needs_watch},
 };
-
-/// Whether the rollout has to pass the watch.
-pub(crate) fn applies(facts: &Facts<'_>) -> bool {
-    let rollout = &facts.rollout;
-    is_watched(facts.service)
-        && !matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. })
-        && (is_first_deploy(facts) || rollout.from.is_some_and(|old| is_unproven(facts, rollout.to, old)))
-}
 
 /// Whether a replica has yet to pass the watch. Programs that end with success have not crashed, however soon they do.
 pub(crate) fn covers(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
@@ -28,7 +20,7 @@ pub(crate) fn covers(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> bool {
         exit.is_some_and(|exit| exit.cause.is_success())
             || seen.was_ever_ready_for(facts.service.spec.update.watch, facts.now)
     };
-    replica.revision == facts.rollout.to && !replica.observed.is_some_and(has_passed) && applies(facts)
+    replica.revision == facts.rollout.to && !replica.observed.is_some_and(has_passed) && needs_watch(facts)
 }
 
 /// Returns the time at which a replica fails that still runs, but has lost its readiness. Its check may depend on a service
@@ -48,7 +40,7 @@ pub(crate) fn recovery_due(facts: &Facts<'_>, replica: &SlotReplica<'_>) -> Opti
 
 /// Returns what the watch waits for. `None` if it does not keep the rollout from completing.
 pub(crate) fn outlook(facts: &Facts<'_>) -> Option<Outlook> {
-    if facts.target != facts.rollout.to || !facts.is_all_available_at_target() || !applies(facts) {
+    if facts.target != facts.rollout.to || !facts.is_all_available_at_target() || !needs_watch(facts) {
         return None;
     }
     let successors = facts.wanted_slots().filter_map(|slot| facts.successor(slot));

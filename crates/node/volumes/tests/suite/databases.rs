@@ -75,14 +75,14 @@ fn all_files_count_on_request() {
 
 #[test]
 fn a_database_is_found_among_many_uploads() {
-    let uploads = (0..3_000).flat_map(|number| [format!("{number}.jpg"), format!("blobs/{number}/a")]);
-    let files = Vec::from_iter(uploads.chain(["var/db/app.db".to_owned()]));
+    let uploads = (0..3_000).flat_map(|number| [format!("{number}.jpg"), format!("{number}/a")]);
+    let files = Vec::from_iter(uploads.chain(["state/app.db".to_owned()]));
     let dir = volume(&Vec::from_iter(files.iter().map(String::as_str)));
     let local = LocalVolume::open(dir.path()).unwrap();
     let databases = searched(&local);
-    write(dir.path(), "blobs/1/a");
+    write(dir.path(), "1/a");
     assert_eq!(databases.compare(&local, START, None), Comparison::Unchanged);
-    write(dir.path(), "var/db/app.db");
+    write(dir.path(), "state/app.db");
     assert_eq!(databases.compare(&local, START, None), Comparison::Changed);
 }
 

@@ -235,7 +235,9 @@ impl Follower {
                 Some(_) | None => Verdict::Ended(outcome, complete(target, found, began, outcome, text)),
             },
         };
-        let blocked = found.and_then(|found| rollouts::failed_dependency(found, &self.results));
+        let blocked = found.and_then(|found| {
+            rollouts::failed_dependency(found, &self.results, self.released.has_ended(answer))
+        });
         Some(match self.released.complete(target.service(), verdict, answer) {
             open @ Verdict::Open(..) => blocked.unwrap_or(open),
             ended => ended,

@@ -29,6 +29,10 @@ impl Released {
         answer.release(self.number?)
     }
 
+    pub fn has_ended(&self, answer: &ClusterStatus) -> bool {
+        self.stored(answer).is_some_and(Release::is_over)
+    }
+
     /// Returns the release if it is atomic, and has failed or was replaced.
     pub fn abandoned<'a>(&self, answer: &'a ClusterStatus) -> Option<&'a Release> {
         use ReleaseState::{AwaitsPromotion, Running, Succeeded};
@@ -38,7 +42,7 @@ impl Released {
     }
 
     /// Returns the failure of a service that the release has recorded.
-    pub fn failure<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ReleaseFailure> {
+    fn failure<'a>(&self, key: &ServiceKey, answer: &'a ClusterStatus) -> Option<&'a ReleaseFailure> {
         self.stored(answer)?.service(key)?.failure.as_ref()
     }
 

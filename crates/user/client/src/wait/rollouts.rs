@@ -240,13 +240,21 @@ pub(super) fn conversion_advice(reason: &Unplaceable) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the result of a service that waits for another one, whose own wait has ended although its rollout goes on.
-pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Outcome>) -> Option<Verdict> {
+/// Returns the result of a service that waits for another one, which has failed according to `results`. While a
+/// release runs, the leader ends the rollouts that wait for a rolled back or paused one, with a more exact result.
+pub fn failed_dependency(
+    found: &ServiceView,
+    results: &BTreeMap<ServiceKey, Outcome>,
+    has_release_ended: bool,
+) -> Option<Verdict> {
     found.waiting_on.iter().find_map(|waiting| {
         let WaitingOn::Dependency { service } = &waiting.on else { return None };
         let key = ServiceKey { name: service.clone(), ..found.service.key.clone() };
-        let outcome =
-            results.get(&key).filter(|it| matches!(it, Outcome::Unplaceable | Outcome::DeadlinePassed))?;
+        let outcome = results.get(&key).filter(|outcome| match outcome {
+            Outcome::Unplaceable | Outcome::DeadlinePassed => true,
+            Outcome::RolledBack | Outcome::FailedAndPaused => has_release_ended,
+            Outcome::Done | Outcome::Superseded | Outcome::AwaitsPromotion | Outcome::RouteFailed => false,
+        })?;
         let text = match stage_state(&found.waiting_on).filter(|_| found.service.stage().is_none()) {
             Some(_) => format!("keeps its old replicas until {key} works"),
             None => format!("cannot start before {key}, which it depends on"),

@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     Atomic, Commit, FailureKind, ObjectKey, OnFailure, Release, ReleaseChange, ReleaseOptions, ReleaseState,
-    ReleasedService, ReplacedValues, RevisionNumber, RevisionStatus, Service, ServiceKey, Timestamp,
+    ReleasedService, ReplacedValues, RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey,
+    Timestamp,
 };
 use store::{Outcome, State};
 
@@ -64,7 +65,7 @@ impl<C: Codec> Manager<C> {
         let superseded = Vec::from_iter(before.superseded_by(&release).cloned());
         let commit = release.options.commit.as_ref();
         let is_news = release.changes().next().is_some()
-            || release.services.iter().any(|part| has_failed_route(before, &part.key, part.revision))
+            || release.services.iter().any(|part| needs_new_test(before, &part.key, part.revision))
             || commit.is_some() && commit != last.and_then(|last| last.deployed_commit());
         if !is_news || release.services.is_empty() {
             return Beginning::Nothing;
@@ -128,7 +129,7 @@ impl<C: Codec> Manager<C> {
             Outcome::Created { .. } => ReleaseChange::Created,
             Outcome::Changed { .. } => ReleaseChange::Changed,
             Outcome::Unchanged { .. }
-                if has_failed_route(self.proposed_state(), &service.key, service.revision)
+                if needs_new_test(self.proposed_state(), &service.key, service.revision)
                     || !self.judge(now).works(service) =>
             {
                 ReleaseChange::AlreadyDown
@@ -157,12 +158,16 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-/// Whether the last release of a revision has failed for a route. A repetition of that deploy has to test it again.
-fn has_failed_route(state: &State, service: &ServiceKey, revision: RevisionNumber) -> bool {
-    let part = state.release_of(service).and_then(|release| release.service(service));
-    part.is_some_and(|it| {
-        it.revision == revision && it.failure.as_ref().is_some_and(|it| it.kind == FailureKind::Route)
-    })
+/// Whether the last release of a revision has failed after its rollout, for a route or for crashes. A repetition of that
+/// deploy has to test it again.
+fn needs_new_test(state: &State, key: &ServiceKey, revision: RevisionNumber) -> bool {
+    let is_completed =
+        state.service(key).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Completed { .. }));
+    match state.failure_before(u64::MAX, key, revision) {
+        Some(FailureKind::Route) => true,
+        Some(FailureKind::Paused) => is_completed,
+        Some(FailureKind::RolledBack | FailureKind::Late | FailureKind::Unplaceable) | None => false,
+    }
 }
 
 fn is_explicitly_atomic(release: &Release) -> bool {

@@ -44,15 +44,16 @@ pub(crate) fn outages(
     let others = facts.state.services_in(&key.namespace).filter(move |other| {
         other.key != *key && may_be_needed(&other.key.name) && !depends_on(facts.state, other, key)
     });
-    others.filter_map(|other| if other.spec.is_job() { of_job(other) } else { of_service(facts, other) })
+    others
+        .filter_map(|other| if other.spec.is_job() { of_job(facts, other) } else { of_service(facts, other) })
 }
 
 /// A job may be migrating the database.
-fn of_job(job: &Service) -> Option<Outage> {
+fn of_job(facts: &Facts<'_>, job: &Service) -> Option<Outage> {
     job.spec.rollout_cause()?;
     match job.rollout.phase {
         RolloutPhase::Progressing => job.runs.active().next().map(|_| Outage::Lasts),
-        RolloutPhase::Completed { at } => Some(Outage::Ends(at)),
+        RolloutPhase::Completed { at } => recorded(facts, at),
         RolloutPhase::RollingBack { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
             None
         }
@@ -71,10 +72,10 @@ fn of_service(facts: &Facts<'_>, other: &Service) -> Option<Outage> {
     let new = Vec::from_iter(new.filter_map(|replica| facts.observations.replica(replica.id)));
     let ended = new.iter().filter_map(|seen| up_at(other, seen)).max().map(Outage::Ends);
     // A new leader may have no report yet.
-    let recorded = Outage::Ends(rollout.progressed_at);
+    let recorded = recorded(facts, rollout.progressed_at);
     match rollout.phase {
-        RolloutPhase::Completed { .. } => ended.or(Some(recorded)),
-        RolloutPhase::Progressing if is_only_watched(facts.state, other) => ended.or(Some(recorded)),
+        RolloutPhase::Completed { .. } => ended.or(recorded),
+        RolloutPhase::Progressing if is_only_watched(facts.state, other) => ended.or(recorded),
         RolloutPhase::Progressing => {
             let old_serve = replicas().any(|it| it.revision != other.revision && it.fills_slot())
                 && new.iter().all(|seen| seen.timeline.started.is_none());
@@ -87,6 +88,11 @@ fn of_service(facts: &Facts<'_>, other: &Service) -> Option<Outage> {
             None
         }
     }
+}
+
+/// A stored time in the future is from before the cluster's time was set back.
+fn recorded(facts: &Facts<'_>, end: Timestamp) -> Option<Outage> {
+    (end <= facts.now).then_some(Outage::Ends(end))
 }
 
 fn up_at(service: &Service, seen: &Observed) -> Option<Timestamp> {

@@ -15,10 +15,7 @@ use model::{
 };
 use store::{Observations, State};
 
-use crate::facts::{
-    Facts, Held, RolloutLimits, others::handovers, replica::outlives_crash_at, revisions::is_watched,
-    traffic::has_visitors,
-};
+use crate::facts::{Facts, Held, RolloutLimits, crashes, others::handovers, traffic::has_visitors};
 
 /// The time after which a new replica without a node holds no old replicas. It may need their room.
 pub(crate) const PLACEMENT: Millis = Millis::from_secs(2);
@@ -37,9 +34,8 @@ pub fn holder<'a>(
         lacking.filter(|other| other.key != service.key && may_hold(state, release, other, service))
     };
     let other = others().find(|other| unplaced_since(state, other).is_none()).or_else(|| others().next());
-    let has_crashed = |other: &&Service| {
-        other.key != service.key && doubted_until(state, observed, other).is_some_and(|until| now < until)
-    };
+    let has_crashed =
+        |other: &&Service| other.key != service.key && doubted_until(state, observed, other, now).is_some();
     // The new replicas keep their visitors if they have replaced all old ones.
     let has_old =
         state.replicas_of(&service.key).any(|it| it.fills_slot() && it.revision != service.revision);
@@ -50,12 +46,16 @@ pub fn holder<'a>(
 }
 
 /// Returns the time until which a crash of a new replica lets a service hold visitors.
-pub(crate) fn doubted_until(state: &State, observed: &Observations, service: &Service) -> Option<Timestamp> {
-    let is_update = service.rollout.from.is_some() && is_watched(service) && !service.spec.is_job();
-    let new = state
-        .replicas_of(&service.key)
-        .filter(|it| is_update && it.fills_slot() && it.revision == service.rollout.to);
-    new.filter_map(|replica| outlives_crash_at(observed.replica(replica.id)?, &service.spec.update)).max()
+pub(crate) fn doubted_until(
+    state: &State,
+    observed: &Observations,
+    service: &Service,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    // The facts take longer than this test.
+    let reports = state.replicas_of(&service.key).filter_map(|replica| observed.replica(replica.id));
+    reports.flat_map(|seen| &seen.containers).find_map(crashes::last_crash)?;
+    crashes::doubted_until(&Facts::new(state, observed, service, now))
 }
 
 /// Returns how the release of a service affects its old replicas.

@@ -19,7 +19,7 @@ pub(in crate::host) struct FirstStart {
     key: VolumeKey,
     id: CopyId,
     at: Time,
-    /// `None` before the first search, and after one that has failed.
+    /// `None` until a search has succeeded.
     databases: Mutex<Option<Databases>>,
     counts_all_files: bool,
 }
@@ -99,14 +99,14 @@ impl Host {
         if start.counts_all_files {
             *known = Some(Databases::of_all_files());
         } else if searches {
-            let mut databases = known.take().unwrap_or_default();
+            let mut databases = known.clone().unwrap_or_default();
             databases.search(&volume).ok()?;
             *known = Some(databases);
         }
         let databases = known.as_ref().filter(|databases| is_recent || databases.is_empty())?;
         // A database that has changed needs no watch.
         Some(match databases.compare(&volume, start.at, None) {
-            Comparison::Changed => Comparison::Changed,
+            result if result == Comparison::Changed || watch.is_none() => result,
             _ => databases.compare(&volume, start.at, watch),
         })
     }
