@@ -34,6 +34,6 @@ pub use self::{
     options::{Options, Purpose, Up},
     origin::{Origin, is_content},
     plan::{
-        Decision, Plan, Release, Step, checkouts, file_owners, folders, local_data, plan, running_mounts,
+        Decision, Plan, Release, Step, checkouts, file_owners, folders, local_data, new_volumes, plan, running_mounts,
     },
 };

@@ -12,6 +12,7 @@ mod earlier_volumes;
 pub mod file_owners;
 pub mod folders;
 pub mod local_data;
+pub mod new_volumes;
 pub mod running_mounts;
 mod sharing;
 

@@ -199,7 +199,7 @@ pub struct ManifestFiles {
     /// Do not build the images of Compose files, and use those that were pushed before
     #[arg(long)]
     pub no_build: bool,
-    /// Accept changed mounts of a Compose project, even if a service loses access to its present volume or files
+    /// Accept changed mounts, even if a service loses access to its present volume or files
     #[arg(long)]
     pub change_mounts: bool,
     /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes

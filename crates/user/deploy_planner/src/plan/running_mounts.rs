@@ -2,7 +2,7 @@
 //!
 //! A mount depends on the local files, on variables, and on the mounts of other services. A database whose mount changes
 //! for such a reason would start empty, and look healthy. So a service keeps its volume if a folder becomes read-only,
-//! and all other changes that take files away are refused, unless the file names a volume for their place.
+//! and all other changes that take files away are refused, unless the file names an existing volume for their place.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
 }
 
-pub(super) fn refuse(losses: &[String]) -> Result<(), Refusal> {
+pub fn refuse(losses: &[String]) -> Result<(), Refusal> {
     if losses.is_empty() {
         return Ok(());
     }
@@ -116,7 +116,7 @@ pub(super) fn compare(declared: &Declared, deployed: &Deployed, local: &Local, f
 }
 
 /// Returns the mounts at the same target: a volume before its files. The container may have been renamed.
-fn counterparts<'a>(spec: &'a ServiceSpec, container: &Name, mount: &Mount) -> Vec<&'a Mount> {
+pub(super) fn counterparts<'a>(spec: &'a ServiceSpec, container: &Name, mount: &Mount) -> Vec<&'a Mount> {
     let has_container = spec.template.containers().any(|other| other.name == *container);
     let containers = spec.template.containers().filter(|other| other.name == *container || !has_container);
     let mut all: Vec<&Mount> =
@@ -208,7 +208,10 @@ impl Change<'_> {
             }
             (_, Some(new)) if describe(new) == describe(old) => {}
             (_, Some(new @ Mount::Volume { name, .. })) if is_named(name) => {
-                findings.warnings.push(told(&format!("{}, without those files", describe(new))));
+                // See `new_volumes` for one that does not exist.
+                if self.deployed.has_volume(&key.namespace, name) {
+                    findings.warnings.push(told(&format!("{}, without those files", describe(new))));
+                }
             }
             (_, Some(new)) => findings.losses.push(told(&describe(new))),
             // See `dropped_image_volumes`.

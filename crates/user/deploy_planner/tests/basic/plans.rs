@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use deploy_planner::{
-    Dependencies, Input, Message, Options, Plan, Purpose, Question, Reason, Refusal, Step, Up,
+    Dependencies, Input, Message, Options, Plan, Purpose, Question, Reason, Refusal, Release, Step, Up,
     commits::{Protected, Relation, Running},
-    folders, removal,
+    folders,
+    new_volumes::{self, Resolved},
+    removal, running_mounts,
     services::Dialect,
 };
 use model::{Commit, CopyId, CopyKind, Mount, Name, Service, ServiceKey, Timestamp};
@@ -181,6 +183,9 @@ fn deploy(world: &mut World, verb: &str, words: &[&str]) -> Vec<String> {
     if let Err(refusal) = release.check_resolved(resolved) {
         return [lines, refused(refusal)].concat();
     }
+    if let Err(refusal) = check_new_volumes(&input, &release) {
+        return [lines, refused(refusal)].concat();
+    }
     let names = |keys: &mut dyn Iterator<Item = &ServiceKey>| {
         Vec::from_iter(keys.map(|it| it.name.as_str())).join(" ")
     };
@@ -215,6 +220,20 @@ fn deploy(world: &mut World, verb: &str, words: &[&str]) -> Vec<String> {
         world.apply(&release);
     }
     lines
+}
+
+fn check_new_volumes(input: &Input, release: &Release) -> Result<(), Refusal> {
+    let before = &release.before;
+    let declared = release.declared.manifests.services().map(|it| Resolved {
+        key: &it.key,
+        running: before.service(&it.key).map(|found| &*found.spec.template),
+        spec: &it.spec,
+    });
+    let orphans = input.projects.iter().flat_map(|project| before.orphans(project));
+    let pruned = Vec::from_iter(orphans.filter(|_| release.prune).map(|it| (&it.key, &*it.spec.template)));
+    let switches = new_volumes::switches(&Vec::from_iter(declared), &pruned).into_iter();
+    let losses = switches.filter_map(|switch| switch.loss(|name| before.has_volume(&input.namespace, name)));
+    running_mounts::refuse(&Vec::from_iter(losses.filter(|_| release.keeps_mounts)))
 }
 
 fn down(world: &mut World, words: &[&str]) -> Vec<String> {

@@ -111,7 +111,7 @@ pub struct Creation {
     /// Also delete the objects that the project no longer contains, but no volumes
     #[arg(long, alias = "prune", env = REMOVE_ORPHANS, hide_env_values = true, value_parser = BoolishValueParser::new())]
     pub remove_orphans: bool,
-    /// Accept changed mounts of a Compose project, even if a service loses access to its present volume or files
+    /// Accept changed mounts, even if a service loses access to its present volume or files
     #[arg(long)]
     pub change_mounts: bool,
     /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes

@@ -9,6 +9,7 @@ mod commits;
 pub mod edits;
 pub mod facts;
 mod local;
+mod new_volumes;
 
 pub use client::amend::Expected;
 use client::{

@@ -16,7 +16,7 @@ use model::{Declaration, Digest, Kind, Name, listing::first_few};
 use owo_colors::OwoColorize as _;
 use proto::v1::Reason;
 
-use super::{commits::Head, edits, execution, facts, print_warnings};
+use super::{commits::Head, edits, execution, facts, new_volumes, print_warnings};
 use crate::{
     args::{Atomicity, Consent, Output, Waiting},
     exit::{Code, Failure},
@@ -358,6 +358,9 @@ impl Deploy {
         self.release.check_resolved(
             changes.filter_map(|it| Some((it.declared.as_ref()?, it.before()?.1, it.resolved.as_ref()?))),
         )?;
+        if self.release.keeps_mounts {
+            new_volumes::check(&mut self.client, &planned).await?;
+        }
         Ok(planned)
     }
 }
