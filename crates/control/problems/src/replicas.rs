@@ -27,6 +27,8 @@ const OOM_NOTICE: Millis = Millis::from_secs(900);
 const STARTED: Millis = Millis::from_secs(5);
 /// The time for which a new replica may exit repeatedly. Its rollout fails earlier, unless other services are starting.
 const TOLERATED_EXITS: Millis = Millis::from_secs(30);
+/// The time for which a deploy may leave a site down. Routes hold its visitors that long by default.
+const DEPLOY_OUTAGE: Millis = Millis::from_secs(60);
 /// The time after a boot in which programs may exit repeatedly. A database may have to recover first.
 const BOOT: Millis = Millis::from_secs(120);
 /// The time for which a node may report obstacles to the start of a replica.
@@ -181,11 +183,16 @@ impl Workload<'_> {
         let is_new = self.is_awaited_by_rollout(replica, seen);
         let is_starting =
             seen.timeline.started.is_none_or(|started| self.now.since(started) < TOLERATED_EXITS);
-        if replica.run.is_some() || is_new && is_starting {
+        let keeps_site_down = is_new && self.keeps_site_down(seen);
+        if replica.run.is_some() || is_new && is_starting && !keeps_site_down {
             return None;
         }
         let crashes = seen.containers.iter().filter_map(|container| self.crash(seen, container, boot_ends));
         let unready = match seen.phase {
+            Phase::Running if keeps_site_down => {
+                let words = format!("is not ready{}, and its deploy has stopped the old replica", detail());
+                out(ProblemKind::NotReady, words, seen.timeline.started)
+            }
             _ if is_new => None,
             Phase::Failed => out(ProblemKind::NotReady, format!("has failed{}", detail()), None),
             // Programs without ports are scripts, which are meant to end.
@@ -208,6 +215,16 @@ impl Workload<'_> {
             _ => None,
         };
         crashes.chain(unready).chain(self.killed_process(seen)).min_by_key(|trouble| !trouble.is_out)
+    }
+
+    /// Whether the visitors of a site have waited too long for a replica that its rollout awaits.
+    fn keeps_site_down(&self, seen: &Observed) -> bool {
+        let (state, service) = (&self.view.state, self.service);
+        let is_late = seen.timeline.started.is_some_and(|at| self.has_lasted(at, DEPLOY_OUTAGE));
+        service.rollout.from.is_some_and(|from| from != service.rollout.to)
+            && state.is_site(service)
+            && (is_late || state.has_failed(service))
+            && !self.replicas().any(|replica| self.may_serve(replica))
     }
 
     /// Continues the words about a failing check with a dependency that it may test, and the way to keep routes open.

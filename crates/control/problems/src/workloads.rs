@@ -303,7 +303,10 @@ impl Workload<'_> {
             let earlier = earlier.and_then(|number| state.revision(&service.key, number));
             earlier.is_some_and(|it| ReportedCopies { state, observed }.newer_data(service, it).is_some())
         };
-        let last = service.last_release.as_ref().filter(|_| state.has_failed(service) && is_blocked());
+        let is_down =
+            service.rollout.phase == RolloutPhase::Progressing && problem.severity == Severity::Critical;
+        let last =
+            service.last_release.as_ref().filter(|_| (state.has_failed(service) || is_down) && is_blocked());
         let Some(last) = last else { return problem };
         let command = model::downgrade_command(&service.key, last.number);
         Problem {

@@ -23,8 +23,16 @@ impl<C: Codec> Manager<C> {
         if refused.is_empty() { Ok(()) } else { Err(DataError::NeedsDowngrade(refused).into()) }
     }
 
+    /// A site that is down during its rollout counts as failed. Other services may be upgrading their data then.
     pub(crate) fn may_downgrade(&self, downgrades: &Downgrades, service: &Service) -> bool {
-        downgrades.names(&service.key) || downgrades.failed && self.proposed_state().has_failed(service)
+        let ReportedCopies { state, observed } = self.proposed_copies();
+        let is_down_site = || {
+            let mut reports = state.replicas_of(&service.key).filter_map(|it| observed.replica(it.id));
+            state.is_site(service)
+                && !service.rollout.phase.is_over()
+                && reports.all(|seen| seen.ready_since.is_none())
+        };
+        downgrades.names(&service.key) || downgrades.failed && (state.has_failed(service) || is_down_site())
     }
 }
 

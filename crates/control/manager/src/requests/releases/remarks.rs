@@ -65,10 +65,15 @@ pub(super) fn taken_back(state: &State, release: &Release, deleted: &[VolumeKey]
     let changed = release.changes().filter(|part| part.change == ReleaseChange::Changed);
     let services = changed.filter_map(|part| state.service(&part.key));
     let kept = services.filter(|service| release.has_kept(service) && !state.stays_as_script(service));
-    let kept =
-        Vec::from_iter(kept.map(|service| format!("{} keeps revision {}", service.key, service.revision)));
-    let kept = (!kept.is_empty())
-        .then(|| format!("{}, because an older image may not read the database", first_few(&kept, 20)));
+    let kept = Vec::from_iter(kept);
+    let kept = kept.first().map(|first| {
+        let all = kept.iter().map(|service| format!("{} keeps revision {}", service.key, service.revision));
+        format!(
+            "{}, because an older image may not read the database; deploying that needs `--downgrade={}`",
+            first_few(all, 20),
+            first.key
+        )
+    });
     let volumes = deleted.first().map(|first| {
         let (names, namespace) = (first_few(deleted, 5), &first.namespace);
         format!("its new volumes were deleted: {names}; for a day, `wharf volume ls -n {namespace}` shows how to get them back")

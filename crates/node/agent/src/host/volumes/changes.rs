@@ -48,8 +48,8 @@ impl HostVolumes {
     pub(in crate::host) fn first_starts(&self, assignment: &Assignment) -> Vec<FirstStart> {
         let mounts = assignment.template.mounts().filter(|mount| mount.keeps_writes());
         let names = std::collections::BTreeSet::from_iter(mounts.filter_map(|mount| mount.volume()));
-        // There is no older image to return to, and temporary jobs would leave a record each.
-        let is_first = assignment.revision.0 == 1;
+        // A first deploy has no other image to return to, and temporary jobs would leave a record each.
+        let is_first = assignment.revision.0 == 1 && assignment.initializes;
         let start = |name: &Name| {
             let (key, id) = (assignment.volume_key(name), *assignment.volumes.get(name)?);
             let copy = super::copy_name(&key, id).ok()?;
