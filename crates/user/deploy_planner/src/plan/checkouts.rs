@@ -102,7 +102,7 @@ pub(super) fn create_shared_volumes(
                 spec.template.mounts().any(|it| it.can_diverge() && it.on_write_volume() == Some(name))
             };
             let running = deployed.services.iter().filter(|it| it.service.key.namespace == key.namespace);
-            let running = Vec::from_iter(running.filter(|it| is_writer(&it.service.spec)));
+            let mut running = Vec::from_iter(running.filter(|it| is_writer(&it.service.spec)));
             let others = running.iter().filter(|it| declared.service(&it.service.key).is_none());
             let own = declared
                 .manifests
@@ -116,6 +116,8 @@ pub(super) fn create_shared_volumes(
             if writers.sum::<u32>() <= 1 || deployed.has_volume(&key.namespace, name) {
                 continue;
             }
+            // The service may have only read the files so far.
+            running.extend(deployed.view(key).filter(|it| !is_writer(&it.service.spec)));
             let nodes = running.iter().filter(|it| !it.service.spec.is_job()).flat_map(|it| &it.nodes);
             if BTreeSet::from_iter(nodes).len() > 1 && !may_gather {
                 let names = first_few(running.iter().map(|it| &it.service.key), 5);

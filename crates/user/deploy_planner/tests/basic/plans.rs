@@ -80,6 +80,7 @@ fn state(world: &mut World, fact: &str) {
             world.running_commit = Some(Running { id: "bbb222".to_owned(), relation, at, now });
         }
         ["exited"] => world.deployed.services.iter_mut().for_each(|found| found.has_exited = true),
+        ["spread"] => world.deployed.services[0].nodes = [model::NodeId(1), model::NodeId(2)].into(),
         ["converted"] => world
             .deployed
             .volumes
