@@ -27,7 +27,7 @@ pub struct Facts {
 pub struct Local {
     /// The node, if it is a host of the cluster.
     pub node: Option<Name>,
-    /// Whether the cluster is that of `wharf dev`. Only [`crate::databases::open_ports`] and deploys on a host need it.
+    /// Whether the cluster is that of `wharf dev`. Only [`crate::open_ports::find`] and deploys on a host need it.
     pub is_development: bool,
     pub working_directory: PathBuf,
     /// By the directories of the projects.

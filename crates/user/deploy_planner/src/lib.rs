@@ -15,9 +15,9 @@ mod origin;
 
 pub mod builds;
 pub mod commits;
-pub mod databases;
 pub mod home;
 pub mod members;
+pub mod open_ports;
 pub mod order;
 pub mod owners;
 pub mod services;
@@ -34,6 +34,7 @@ pub use self::{
     options::{Options, Purpose, Up},
     origin::{Origin, is_content},
     plan::{
-        Decision, Plan, Release, Step, checkouts, file_owners, folders, local_data, new_volumes, plan, running_mounts,
+        Decision, Plan, Release, Step, checkouts, file_owners, folders, local_data, new_volumes, plan,
+        running_mounts,
     },
 };

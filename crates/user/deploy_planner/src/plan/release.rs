@@ -17,8 +17,9 @@ use super::{
     running_mounts, sharing,
 };
 use crate::{
-    Declared, Deployed, Facts, Input, Local, Message, Messages, Options, Origin, Purpose, Refusal, databases,
+    Declared, Deployed, Facts, Input, Local, Message, Messages, Options, Origin, Purpose, Refusal,
     deployed::orphan_warning,
+    open_ports,
     order::Keys,
     variables::{self, ChangedValues},
 };
@@ -41,7 +42,7 @@ pub struct Release {
     pub started_later: Keys,
     /// `false` with `--change-mounts`.
     pub keeps_mounts: bool,
-    guards_databases: bool,
+    guards_ports: bool,
     missing_values: Vec<MissingValue>,
 }
 
@@ -81,7 +82,7 @@ impl Release {
             only_started: Keys::new(),
             started_later: Keys::new(),
             keeps_mounts: !options.change_mounts,
-            guards_databases: false,
+            guards_ports: false,
         }
     }
 
@@ -95,7 +96,7 @@ impl Release {
         folders::settle(&mut self.declared, facts, &self.before, options.take_over, messages)?;
         let (local, mut imports) = (&facts.local, Vec::new());
         // A run publishes no ports.
-        self.guards_databases = !local.is_development && !matches!(options.purpose, Purpose::Run);
+        self.guards_ports = !local.is_development && !matches!(options.purpose, Purpose::Run);
         for project in &self.declared.projects {
             let origin = Origin::new(project, input, local);
             messages.last.extend(origin.check(project, (&self.before, local), options.take_over)?);
@@ -179,9 +180,9 @@ impl Release {
         variables::check(&self.missing_values, answer, changed)
     }
 
-    /// Refuses open ports of databases. The answer of the servers tells whether the namespace of a service has rules.
-    pub fn check_databases(&self, has_namespace_rules: impl Fn(&ServiceKey) -> bool) -> Result<(), Refusal> {
-        if self.guards_databases { databases::check(&self.declared, has_namespace_rules) } else { Ok(()) }
+    /// Refuses [`open_ports`]. The answer of the servers tells whether the namespace of a service has rules.
+    pub fn check_ports(&self, has_namespace_rules: impl Fn(&ServiceKey) -> bool) -> Result<(), Refusal> {
+        if self.guards_ports { open_ports::check(&self.declared, has_namespace_rules) } else { Ok(()) }
     }
 
     /// Refuses the answer of the servers if it takes volumes away. It has the running template and the resolved spec

@@ -174,7 +174,7 @@ fn deploy(world: &mut World, verb: &str, words: &[&str]) -> Vec<String> {
     if let Err(refusal) = release.check_values(templates, &world.changed_values(&release)) {
         return [lines, refused(refusal)].concat();
     }
-    if let Err(refusal) = release.check_databases(|key| key.namespace.as_str() == "guarded") {
+    if let Err(refusal) = release.check_ports(|key| key.namespace.as_str() == "guarded") {
         return [lines, refused(refusal)].concat();
     }
     // These servers know no `VOLUME` of an image.
@@ -333,8 +333,8 @@ fn deployed_values_change_only_if_the_new_ones_are_stated() {
 }
 
 #[test]
-fn published_databases_need_stated_clients() {
-    run("databases");
+fn published_databases_and_guarded_sites_need_stated_clients() {
+    run("open-ports");
 }
 
 #[test]

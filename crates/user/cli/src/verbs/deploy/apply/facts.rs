@@ -10,7 +10,7 @@ use client::{
     volumes::{self, VolumeView},
 };
 use deploy_planner::{
-    Deployed, DeployedService, DeployedVolume, Facts, Input, Options, databases, running_mounts,
+    Deployed, DeployedService, DeployedVolume, Facts, Input, Options, open_ports, running_mounts,
 };
 use model::Name;
 
@@ -32,7 +32,7 @@ pub async fn collect(client: &mut Client, input: &Input, options: &Options) -> R
     if has_folders || writes_to_folders || options.up().is_some_and(|up| up.offers_data) {
         facts.local.node = this_node(client).await?;
     }
-    if facts.local.node.is_some() || databases::open_ports(input).next().is_some() {
+    if facts.local.node.is_some() || open_ports::find(input).next().is_some() {
         facts.local.is_development = is_development(client).await?;
     }
     add_value_keys(client, input, &mut facts.deployed).await?;

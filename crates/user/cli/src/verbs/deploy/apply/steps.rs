@@ -352,9 +352,8 @@ impl Deploy {
             changes.clone().filter_map(|it| Some((&it.key, it.before()?.1, &*it.spec()?.template))),
             &planned.plan.changed_values(),
         )?;
-        self.release.check_databases(|key| {
-            changes.clone().any(|it| it.key == *key && it.namespace_rules.is_some())
-        })?;
+        self.release
+            .check_ports(|key| changes.clone().any(|it| it.key == *key && it.namespace_rules.is_some()))?;
         self.release.check_resolved(
             changes.filter_map(|it| Some((it.declared.as_ref()?, it.before()?.1, it.resolved.as_ref()?))),
         )?;

@@ -1,7 +1,9 @@
-//! The check of published database ports: each needs an address or `allowFrom`. Firewalls such as ufw do not
-//! protect published ports, and files for development publish them by habit.
+//! The check of published ports that are not meant for everybody: each needs an address or `allowFrom`.
+//!
+//! Those are the ports of databases, and those that bypass the guards of a route. Firewalls such as ufw do not protect
+//! published ports, and files for development publish them by habit.
 
-use model::{Port, Protocol, ServiceDeclaration, ServiceKey};
+use model::{Port, Protocol, ServiceDeclaration, ServiceKey, ServiceSpec};
 
 use crate::{Declared, Refusal};
 
@@ -20,19 +22,31 @@ const DATABASES: [(u16, &str); 11] = [
     (27017, "MongoDB"),
 ];
 
-/// Iterates over the published ports of databases that have neither an address nor rules of their service, each
-/// with the name of its program.
-pub fn open_ports(declared: &Declared) -> impl Iterator<Item = (&ServiceDeclaration, &Port, &'static str)> {
+/// Describes what a port would open to everybody, if that is not meant for them.
+fn protected_program(spec: &ServiceSpec, port: &Port) -> Option<String> {
+    let database =
+        DATABASES.iter().find(|(usual, _)| *usual == port.port).map(|(_, name)| (*name).to_owned());
+    database.or_else(|| {
+        let ports = &spec.template.ports;
+        let mut guarded = spec.routes.iter().filter(|route| route.guards.refuse_some());
+        let route = guarded.find(|route| route.port_in(ports, ports) == Some(port.port))?;
+        Some(format!("the program behind the guarded route {}", route.host))
+    })
+}
+
+/// Iterates over the protected ports that are published with neither an address nor rules of their service, each with
+/// the description of its program.
+pub fn find(declared: &Declared) -> impl Iterator<Item = (&ServiceDeclaration, &Port, String)> {
     let all = declared.manifests.services();
     let ports = all.flat_map(|service| service.spec.template.ports.iter().map(move |port| (service, port)));
     ports.filter_map(move |(service, port)| {
-        let (_, program) = DATABASES.iter().find(|(usual, _)| *usual == port.port)?;
+        let program = protected_program(&service.spec, port)?;
         let published = port.publish.filter(|_| port.address.is_none() && port.protocol == Protocol::Tcp)?;
         let is_stated = match declared.projects.iter().find(|project| project.declares(&service.key)) {
             Some(project) => project.stated_ports.contains(&(service.key.name.clone(), published)),
             None => service.spec.allow_from.is_some(),
         };
-        (!is_stated).then_some((service, port, *program))
+        (!is_stated).then_some((service, port, program))
     })
 }
 
@@ -42,8 +56,8 @@ pub(crate) fn check(
     has_namespace_rules: impl Fn(&ServiceKey) -> bool,
 ) -> Result<(), Refusal> {
     let mut refusal =
-        Refusal::new("everybody who reaches a host could connect to a database; nothing was changed");
-    for (ServiceDeclaration { key, spec, .. }, Port { port, publish, .. }, program) in open_ports(declared) {
+        Refusal::new("everybody who reaches a host could connect to a private port; nothing was changed");
+    for (ServiceDeclaration { key, spec, .. }, Port { port, publish, .. }, program) in find(declared) {
         if spec.allow_from.is_none() && has_namespace_rules(key) {
             continue;
         }
