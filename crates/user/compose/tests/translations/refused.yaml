@@ -27,7 +27,7 @@ services:
       traefik.http.routers.b.middlewares: office
       traefik.http.middlewares.office.ipwhitelist.sourcerange: 192.0.2.0/24
       traefik.http.routers.c.rule: Host(`c.test`)
-      traefik.http.routers.c.entrypoints: internal
+      traefik.http.routers.c.entrypoints: intranet
 volumes:
   cloud: { driver_opts: { type: cifs, device: //nas.test/share } }
   a_b:

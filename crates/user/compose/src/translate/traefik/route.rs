@@ -47,7 +47,6 @@ impl<'a> Writer<'_, 'a> {
         if *is_closed {
             return route;
         }
-        self.router.check_entry_points();
         self.settings.check_public(self.router);
         if route["port"].is_null() {
             self.add_default_port(&mut route, spec);

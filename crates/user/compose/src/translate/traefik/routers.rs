@@ -239,20 +239,6 @@ impl<'a> Router<'a> {
         }
         Ok(Backend { workload: workload.name.clone(), fields })
     }
-
-    /// Reports entry points that may be other ports or addresses than the public ones.
-    pub(super) fn check_entry_points(&self) {
-        const PRIVATE: [&str; 7] = ["internal", "private", "lan", "local", "vpn", "admin", "tailscale"];
-        let Some(label) = &self.entry_points else { return };
-        let names: Vec<String> = split_list(label.value).map(str::to_ascii_lowercase).collect();
-        let is_private = |name: &String| PRIVATE.iter().any(|word| name.contains(word));
-        if !names.is_empty() && names.iter().all(is_private) {
-            let help = "state the route with the addresses of its clients: `x-wharf: { routes: [{ host: …, allowFrom: […] }] }`";
-            label.field.refuse("a route would be public, and the router has only private entry points", help);
-        } else if !names.iter().all(|name| is_usual(name)) {
-            label.field.warn("the route is served at the ports 80 and 443 of all addresses", "");
-        }
-    }
 }
 
 /// Returns the routers, and the labels that have no equivalent.

@@ -134,7 +134,11 @@ impl<'a> Settings<'a> {
         });
     }
 
+    /// Refuses a router that Traefik may not offer to everybody, because routes are public.
     pub(super) fn check_public(&self, router: &Router<'a>) {
+        if let Some(label) = &router.entry_points {
+            self.check_entry_points(label);
+        }
         let mut addresses =
             Vec::from_iter(self.entry_points(router).iter().map(|options| setting(options, "address")));
         // Entry points of an unknown configuration have the usual ports.
@@ -147,6 +151,31 @@ impl<'a> Settings<'a> {
                 "a route would be public, and Traefik does not publish the router's port on all addresses",
                 OWN_ROUTES,
             );
+        }
+    }
+
+    /// Only a usual name or a usual port shows that an entry point is meant for everybody.
+    fn check_entry_points(&self, label: &Label<'a>) {
+        const PRIVATE: [&str; 7] = ["internal", "private", "lan", "local", "vpn", "admin", "tailscale"];
+        let defined = grouped(&self.options, "entrypoints.");
+        let is_public = |name: &String| {
+            let address = defined.get(name).map_or("", |options| setting(options, "address"));
+            match address.trim_end_matches("/tcp").rsplit_once(':') {
+                _ if PRIVATE.iter().any(|word| name.contains(word)) => false,
+                Some((_, "80" | "443")) => true,
+                _ => ["web", "websecure", "http", "https"].contains(&name.replace(['-', '_'], "").as_str()),
+            }
+        };
+        let names = split_list(label.value).map(str::to_ascii_lowercase);
+        let (public, others): (Vec<_>, Vec<_>) = names.partition(is_public);
+        match others.first() {
+            Some(name) if public.is_empty() => label.field.refuse(
+                format!("a route would be public, and the entry point `{name}` is not known to be"),
+                "if it is, write `websecure`; otherwise state the route with the addresses of its clients: \
+                 `x-wharf: { routes: [{ host: …, allowFrom: […] }] }`",
+            ),
+            Some(_) => label.field.warn("the route is served at the ports 80 and 443 of all addresses", ""),
+            None => {}
         }
     }
 
