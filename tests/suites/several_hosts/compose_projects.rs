@@ -55,7 +55,8 @@ fn services_without_data_spread_and_leave_a_drained_host_but_scripts_do_not_run_
     restart: 'no'
     command: sh -c 'echo ${V:-1} >>/runs/all; exit ${CODE:-0}'
     volumes: ['/srv/runs:/runs']
-    x-wharf: {as: {/runs: sharedPath}}",
+    x-wharf: {as: {/runs: sharedPath}}
+name: shop",
     );
     let runs = || {
         let mut all = Vec::from_iter(
@@ -96,6 +97,7 @@ fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
     <<: *idle
     image: db:1
     volumes: ['./acme.json:/acme.json', './out:/out', './certs:/certs:ro']
+name: shop
 x-wharf: {folders: cluster}",
     );
     shop.ok("mkdir out certs; echo 1 | tee acme.json out/conf certs/key; chown 33:34 certs/key; chmod 600 certs/key");
@@ -147,6 +149,7 @@ fn project_files_tie_nothing_to_a_host_until_a_container_writes_to_them() {
     <<: *idle
     command: sh -c 'busybox chown -R 33 /site; exec sleep 9999'
     volumes: ['./site:/site', './app.conf:/site/app.conf']
+name: shop
 x-wharf: {folders: cluster}",
     );
     shop.ok(

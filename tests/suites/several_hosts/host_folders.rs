@@ -31,6 +31,9 @@ fn project(hosts: &Hosts, host: u8) -> Project<'_> {
 fn the_folders_have_one_owner_and_stay_on_their_host() {
     let hosts = Hosts::start(3);
     let (other, home) = (project(&hosts, 1), project(&hosts, 2));
+    for project in [&other, &home] {
+        project.ok("echo 'name: shop' >>compose.yaml");
+    }
     home.ok(SETTING);
     home.ok(FOREIGN);
     home.says("wharf up -d", 1, &["another engine can write to /srv/shop/data", "docker compose down"]);

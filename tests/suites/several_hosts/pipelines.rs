@@ -23,6 +23,7 @@ const PROJECT: &str = r#"
     volumes: ['data:/data', './schema:/schema:ro']
     deploy: {replicas: '${HOSTS}', placement: {max_replicas_per_node: 1}}
 volumes: {data: {}}
+name: shop
 x-wharf: {builds: reuse, variables: env}"#;
 
 const PREPARE: &str = r#"

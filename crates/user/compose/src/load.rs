@@ -57,6 +57,8 @@ use inputs::Inputs;
 pub struct Project {
     /// Lower-case letters, digits, `-` and `_`.
     pub name: String,
+    /// `false` if the name is only that of the directory.
+    pub has_chosen_name: bool,
     /// The absolute project directory.
     pub directory: PathBuf,
     /// The absolute paths of the Compose files, without those of `include` and `extends`.
@@ -96,7 +98,7 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
         Choice::Other(other) => return Ok(Project { context: request.context.clone(), ..load(&other)? }),
         Choice::Forbidden(problem) => Some(problem),
     };
-    let name = inputs.project_name(&documents, &mut context)?;
+    let inputs::ProjectName { text: name, is_chosen } = inputs.project_name(&documents, &mut context)?;
     stored::add(&documents, &name, &mut inputs, &mut context)?;
     inputs.variables.set_project_name(&name);
     context.is_verbatim = request.reading.no_interpolate;
@@ -123,6 +125,7 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     let variables = variables.into_entries().filter_map(variable).collect();
     Ok(Project {
         name,
+        has_chosen_name: is_chosen,
         directory,
         paths,
         env_files,
@@ -158,7 +161,7 @@ fn names(request: &Request<'_>) -> Result<(String, Option<Name>), Errors> {
     if let Choice::Other(request) = contexts::choose(&documents, &inputs, &mut context)? {
         return names(&request);
     }
-    let project = inputs.project_name(&documents, &mut context)?;
+    let project = inputs.project_name(&documents, &mut context)?.text;
     let setting = stored::setting(&documents, &inputs, &mut context);
     Ok((project, setting.and_then(|setting| Name::new(setting.text()?).ok())))
 }

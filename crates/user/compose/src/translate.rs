@@ -137,6 +137,7 @@ fn translate_tree(
     check_size(root, inactive);
     report.finish()?;
     keys::check(root);
+    let has_chosen_namespace = project.has_chosen_name || namespace.is_some();
     let namespace = namespace.cloned().unwrap_or_else(|| names::label_or_unnamed(&project.name));
     let workloads = Workloads::of(root);
     let networks = Networks::of(root, inactive, &workloads);
@@ -214,6 +215,7 @@ fn translate_tree(
         file_images: storage.images(&context),
         relatives: storage.relatives(&context),
         inactive: inactive.entries().filter_map(|service| service_name(service.key)).collect(),
+        has_chosen_namespace,
         owns_namespace: namespace_name(&project.name).as_ref() == Some(&context.namespace),
     })
 }

@@ -1,7 +1,7 @@
 //! The origins of Compose projects, by which two projects with the same namespace are told apart.
 //!
 //! Services have theirs in an annotation, and pass it on to their volumes. Another repository is another project.
-//! Without Git, checkouts can have any path, so a difference is refused only if nothing else explains it.
+//! Without Git, checkouts can have any path, so another folder passes if the user has chosen the project's name.
 
 use std::{
     collections::BTreeSet,
@@ -162,6 +162,15 @@ impl Origin {
             let place = earlier.repository.clone().unwrap_or_else(|| earlier.folder.display().to_string());
             let found = format!("{object} comes from the project {} in {place}", earlier.project);
             match self.compare(earlier, project, local) {
+                Verdict::Doubtful if !is_known && !project.has_chosen_namespace => {
+                    let message =
+                        format!("namespace {namespace} may have another project; nothing was changed");
+                    return Err(Refusal::new(message).because(found).help(format!(
+                        "if both are the same, write `name: {}` into the file, or add `-n {namespace}`; otherwise give this \
+                         project another `name`",
+                        project.name
+                    )));
+                }
                 Verdict::Other => {
                     let refusal = Refusal::new(format!(
                         "namespace {namespace} has another project; nothing was changed"

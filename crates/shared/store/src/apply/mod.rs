@@ -68,7 +68,7 @@ pub enum Rejected {
     )]
     NoRevision { service: ServiceKey, revision: RevisionNumber },
     /// `by` is `None` for a caller who may not see that service.
-    #[error("service {service} cannot publish port {port}/{}: {}", .protocol.as_str(), publisher(.by))]
+    #[error("service {service} cannot publish port {port}/{}: {}", .protocol.as_str(), publisher(.service, .by))]
     PortTaken { service: ServiceKey, protocol: Protocol, port: u16, by: Option<ServiceKey> },
     #[error(
         "service {service} was changed meanwhile (version {is}, expected {expected}); look at it and try again"
@@ -169,8 +169,13 @@ pub enum Rejected {
     NotEmpty(String),
 }
 
-fn publisher(by: &Option<ServiceKey>) -> String {
+fn publisher(service: &ServiceKey, by: &Option<ServiceKey>) -> String {
     match by {
+        // A project whose folder was renamed would start without its data after a deletion.
+        Some(by) if by.namespace != service.namespace => format!(
+            "service {by} does; choose another port, or deploy with `-n {}` if that is the same project",
+            by.namespace
+        ),
         Some(by) => format!("service {by} does; choose another port or delete that service"),
         None => "a service of another namespace does; choose another port".to_owned(),
     }

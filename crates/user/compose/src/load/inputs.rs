@@ -119,7 +119,7 @@ impl Inputs {
         &self,
         documents: &[extended_yaml::Node],
         context: &mut Context<'_>,
-    ) -> Result<String, Errors> {
+    ) -> Result<ProjectName, Errors> {
         const RULE: &str =
             "a project name has lower-case letters, digits, `-` and `_`, and begins with a letter or digit";
         let option = context.request.project_name.as_deref().map(|name| (name, "the project name"));
@@ -127,7 +127,7 @@ impl Inputs {
             self.variables.text("COMPOSE_PROJECT_NAME").map(|name| (name, "`COMPOSE_PROJECT_NAME`"));
         if let Some((name, what)) = option.or(variable) {
             return match !name.is_empty() && normalized(name) == name {
-                true => Ok(name.to_owned()),
+                true => Ok(ProjectName { text: name.to_owned(), is_chosen: true }),
                 false => Err(context.refuse(&self.paths[0], &format!("{what} is not valid"), RULE)),
             };
         }
@@ -139,11 +139,19 @@ impl Inputs {
         context.check()?;
         let written = written.as_ref().and_then(|node| node.text()).map(normalized);
         let of_folder = self.directory.file_name().map(|name| normalized(&name.to_string_lossy()));
-        written.into_iter().chain(of_folder).find(|name| !name.is_empty()).ok_or_else(|| {
+        let name = |text, is_chosen| ProjectName { text, is_chosen };
+        let names = [written.map(|text| name(text, true)), of_folder.map(|text| name(text, false))];
+        names.into_iter().flatten().find(|name| !name.text.is_empty()).ok_or_else(|| {
             let help = format!("write `name: NAME` at the top of the file; {RULE}");
             context.refuse(&self.paths[0], "the project has no name, and its folder gives none", &help)
         })
     }
+}
+
+pub(super) struct ProjectName {
+    pub(super) text: String,
+    /// `false` if it is only that of the project directory.
+    pub(super) is_chosen: bool,
 }
 
 /// Returns the files that `COMPOSE_FILE` names.

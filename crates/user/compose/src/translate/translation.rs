@@ -74,6 +74,8 @@ pub struct Translation {
     pub inactive: Vec<Name>,
     /// Whether the namespace is named after the project. Other projects may use any other one too.
     pub owns_namespace: bool,
+    /// `false` if only the name of the project's folder has led to the namespace.
+    pub has_chosen_namespace: bool,
 }
 
 impl Translation {

@@ -25,6 +25,7 @@ fn run(script: &str) {
                     world = World { folder: "/srv/shop".into(), ..World::default() };
                 }
                 let text = format!("{{name: shop, {rest}}}").replace("name: shop, name:", "name:");
+                let text = text.replace("name: none, ", "");
                 world.files.insert(world.folder.join("compose.yaml"), Some(text));
             }
             "given" => rest.split(", ").for_each(|fact| state(&mut world, fact)),
