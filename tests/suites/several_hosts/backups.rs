@@ -78,7 +78,7 @@ fn volumes_and_files_return_to_a_chosen_backup() {
     for command in [
         "files shop/data.1",
         "restore shop/data.1 --as staging/stolen.1",
-        &format!("rm {first}"),
+        &format!("rm {first} --yes"),
         "prune",
         "off",
     ] {

@@ -81,7 +81,7 @@ fn services_wait_for_their_newest_data_after_the_restore_of_a_cluster_backup() {
 
     // The data is gone when the command ends.
     hosts.cluster.ok(&["delete", "db", "late"]);
-    hosts.cluster.ok(&["volume", "rm", "db", "late"]);
+    hosts.cluster.ok(&["volume", "rm", "--now", "db", "late"]);
     for host in hosts.all() {
         let left = std::fs::read_dir(hosts.folder(host).join("agent/volumes")).expect("a folder").flatten();
         let left: Vec<_> = left.filter(|entry| entry.file_name().as_encoded_bytes()[0] != b'.').collect();

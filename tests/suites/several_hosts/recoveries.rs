@@ -102,7 +102,7 @@ fn down_with_volumes_can_be_taken_back_with_and_without_backups() {
         0,
         &["shop/db runs"],
     );
-    project.ok("wharf down -v; wharf volume rm data");
+    project.ok("wharf down -v; wharf volume rm data --yes");
     project.says("grep -r first /var/lib/wharf/agent/volumes", 1, &[]);
     hosts.end();
 }

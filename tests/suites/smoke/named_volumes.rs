@@ -58,7 +58,10 @@ fn data_outlives_replicas_revisions_and_services() {
     assert_eq!(sh(&cluster, "other", "cat /data/table"), "rows");
 
     cluster.ok(&["delete", "other", "--wait"]);
-    cluster.ok(&["volume", "rm", "db-data.1", "db-data.2"]);
+    cluster.ok(&["volume", "rm", "db-data.1"]);
+    let repeated = cluster.wharf(&["volume", "rm", "db-data.1"]);
+    assert!(repeated.stderr.contains("for good; nothing was changed"), "{repeated:#?}");
+    cluster.ok(&["volume", "rm", "--now", "db-data.1", "db-data.2"]);
     let folder = cluster.data().join("agent/volumes");
     wait_for("the data to be deleted", Duration::from_secs(30), || {
         let left: Vec<_> =

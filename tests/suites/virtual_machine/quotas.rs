@@ -26,7 +26,7 @@ fn volumes_are_limited_including_the_files_that_they_already_have() {
         ));
         check_limits(&host);
         host.ok("delete db");
-        host.ok("volume rm data");
+        host.ok("volume rm --now data");
         host.machine.ok(&format!("while [ -n \"$(ls {VOLUMES}/../volume-marks)\" ]; do sleep 0.1; done"));
     }
 }

@@ -26,7 +26,7 @@
 //! | 9 | a day has passed. A filling disk ends that day early, except for `Kept` | the planner |
 //! | 10 | the directory is deleted | the node |
 //!
-//! `wharf volume rm` leads to `Unwanted` at once. The role is not stored: `store::State::role_of` derives it.
+//! `wharf volume rm --now` leads to `Unwanted` at once. The role is not stored: `store::State::role_of` derives it.
 
 use std::collections::BTreeMap;
 

@@ -171,7 +171,7 @@ pub enum Volume {
         #[arg(long)]
         replace: bool,
     },
-    /// Delete volumes that no service uses, with their data
+    /// Delete volumes that no service uses; their data is kept for a day
     Rm {
         /// Names, such as db-data, db-data.2 or shop/db-data
         #[arg(required = true, value_name = "NAME", add = completion::volumes())]
@@ -179,6 +179,9 @@ pub enum Volume {
         /// Delete only this earlier or unknown copy, even if a service uses the volume
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
+        /// Delete the data at once
+        #[arg(long)]
+        now: bool,
         #[command(flatten)]
         consent: crate::args::Consent,
     },

@@ -71,6 +71,15 @@ pub(super) fn confirm_deletion(
     }
 }
 
+/// Fails unless the user agrees to a deletion that nothing can undo. Scripts need `--yes`.
+pub(super) fn confirm_final_deletion(consent: Consent, what: &str) -> Result<(), Failure> {
+    match consent.yes || agrees(&format!("This deletes {what} for good.\nContinue?"))? {
+        true => Ok(()),
+        false => Err(Failure::new(format!("this would delete {what} for good; nothing was changed"))
+            .help("--yes does that")),
+    }
+}
+
 /// Shows a text on the terminal, also if standard error goes to a file.
 fn prompt(text: &str) {
     let directly = || std::fs::File::options().write(true).open("/dev/tty")?.write_all(text.as_bytes());

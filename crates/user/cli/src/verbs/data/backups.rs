@@ -109,7 +109,7 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             say("no restore of these volumes is pending now");
         }
         BackupVerb::Rm { ids, consent } => {
-            crate::verbs::confirm::confirm_deletion(consent, "backup", &ids)?;
+            crate::verbs::confirm::confirm_final_deletion(consent, &format!("backup {}", ids.join(", ")))?;
             change(client, Change::Remove(v1::BackupIds { ids, ..Default::default() })).await?;
             say("deleted; the space is free within two days");
         }

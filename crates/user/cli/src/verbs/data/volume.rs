@@ -17,11 +17,11 @@ use client::{
 use model::{Replication, ServiceKey, Slot, VolumeKey};
 
 use crate::{
-    args::{Global, Volume, target::Target},
+    args::{Consent, Global, Volume, target::Target},
     connect::connect,
     exit::{Code, Failure},
     output::{transfer, warn_of},
-    verbs::confirm::{confirm, confirm_deletion, is_asked},
+    verbs::confirm::{confirm, confirm_deletion, confirm_final_deletion, is_asked},
 };
 pub(crate) use copies::{Data, remove_deleted, remove_volumes};
 use show::{show_details, show_list};
@@ -95,29 +95,35 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let (key, _) = find_any(client, global, &name).await?;
             copies::adopt_with_project(client, &key, copy, project.into()).await?;
         }
-        Volume::Rm { names, copy: Some(copy), consent } => {
+        Volume::Rm { names, copy: Some(copy), now, consent } => {
             let [name] = names.as_slice() else {
                 return Err(Failure::new("--copy belongs to one volume").help("name only that volume"));
             };
             let (key, _) = find_any(client, global, name).await?;
-            confirm_deletion(consent, &format!("copy {copy} of volume"), [&key])?;
+            confirm_final(consent, now, &format!("copy {copy} of volume {key}"))?;
             copies::remove_copy(client, &key, copy).await?;
         }
-        Volume::Rm { names, copy: None, consent } => {
+        Volume::Rm { names, copy: None, now, consent } => {
             for name in names {
                 let (key, listing) = find_any(client, global, &name).await?;
                 if listing.keys().contains(&key) {
                     let found = find(client, global, &name).await?;
                     confirm_deletion(consent, "volume", [&key])?;
-                    remove_volumes(client, &[&found], Data::Delete).await?;
+                    remove_volumes(client, &[&found], if now { Data::Delete } else { Data::KeepForADay })
+                        .await?;
                 } else {
-                    confirm_deletion(consent, "the deleted volume", [&key])?;
+                    confirm_final(consent, now, &format!("the data of the deleted volume {key}"))?;
                     remove_deleted(client, &key.namespace, |deleted| *deleted == key).await?;
                 }
             }
         }
     }
     Ok(Code::Done)
+}
+
+/// `--now` is a consent in scripts.
+fn confirm_final(consent: Consent, now: bool, what: &str) -> Result<(), Failure> {
+    if now && !is_asked(consent) { Ok(()) } else { confirm_final_deletion(consent, what) }
 }
 
 /// Warns if the folder of a volume contains its project, which a restore replaces. Returns whether it does.
