@@ -90,8 +90,11 @@ async function withCommandLine(cluster) {
   assert.equal((await wharf("token ls")).match(/^ada@example.com/gm).length, 1);
   groups.ada = [];
   await (await loginInBrowser("ada", "login")).ends(0, /ada@example.com: viewer everywhere.*work is the current/s);
-  assert.match(await wharf("token revoke ada@example.com"), /1 login of ada@example.com ended.*of-ada/s);
+  assert.match(await wharf("token revoke ada@example.com", 1), /1 login of ada@example.com ended/);
   await eventually(() => start("ada", "whoami").ends(1, /run `wharf login`/));
+  assert.match(await wharf("token revoke ada@example.com --keep-tokens"), /of-ada; they stay valid/);
+  assert.match(await wharf("token revoke ada@example.com --tokens"), /access token of-ada revoked/);
+  assert.doesNotMatch(await wharf("token ls"), /of-ada/);
 }
 
 async function withDashboard() {

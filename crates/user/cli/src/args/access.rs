@@ -25,6 +25,12 @@ pub enum AccessToken {
         /// Name or ID of the token, as listed by `wharf token ls`, or the address or subject of a person
         #[arg(value_name = "NAME")]
         token: String,
+        /// Also revoke the access tokens that the person has created
+        #[arg(long, conflicts_with = "keep_tokens")]
+        tokens: bool,
+        /// Keep the access tokens that the person has created
+        #[arg(long)]
+        keep_tokens: bool,
     },
 }
 

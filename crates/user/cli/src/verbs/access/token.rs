@@ -6,7 +6,7 @@ use proto::v1;
 use trust::token::access::AccessTokenText;
 
 use crate::{
-    args::{AccessToken, Global, ListOptions, NewAccess},
+    args::{AccessToken, Consent, Global, ListOptions, NewAccess},
     connect,
     exit::{Code, Failure, OrFail as _},
     output::{
@@ -15,6 +15,7 @@ use crate::{
         format::List,
         print, say,
     },
+    verbs::confirm::{agrees, is_asked},
 };
 
 pub async fn run(global: &Global, verb: AccessToken) -> Result<Code, Failure> {
@@ -26,7 +27,7 @@ pub async fn run(global: &Global, verb: AccessToken) -> Result<Code, Failure> {
             let answer = client.list_access_tokens(v1::ListAccessTokensRequest {}).await?.into_inner();
             options.print(list(answer.tokens, &options, &Clock::at(clock::now()))?)?;
         }
-        AccessToken::Revoke { token } => {
+        AccessToken::Revoke { token, tokens, keep_tokens } => {
             let request = v1::RevokeAccessTokenRequest { token };
             let revoked = client.revoke_access_token(request).await?.into_inner();
             let Some(logins) = revoked.logins else {
@@ -38,14 +39,42 @@ pub async fn run(global: &Global, verb: AccessToken) -> Result<Code, Failure> {
                 "to prevent new ones, remove the person at the provider. For an admin, also see `wharf cluster token ls`",
             );
             if !revoked.created.is_empty() {
-                print(&format!(
-                    "they have created these tokens, which stay valid: {}\n",
-                    revoked.created.join(" ")
-                ))?;
+                settle_created(connection, &revoked, (tokens || keep_tokens).then_some(tokens)).await?;
             }
         }
     }
     Ok(Code::Done)
+}
+
+/// Revokes or keeps the tokens that a revoked person has created. Without the choice `revokes`, the user is asked.
+async fn settle_created(
+    client: &mut Client,
+    person: &v1::RevokeAccessTokenResponse,
+    revokes: Option<bool>,
+) -> Result<(), Failure> {
+    let created = format!("{} has created these tokens: {}", person.name, person.created.join(", "));
+    let revokes = match revokes {
+        Some(revokes) => revokes,
+        None if is_asked(Consent::default()) => agrees(&format!("{created}\nRevoke them too?"))?,
+        None => {
+            let help = "they are still valid; repeat this command with --tokens to revoke them, or with --keep-tokens";
+            return Err(Failure::new(created).help(help));
+        }
+    };
+    if !revokes {
+        say(format_args!("{created}; they stay valid"));
+        return Ok(());
+    }
+    let mut client = client.cluster();
+    // Several tokens can have one name.
+    for token in client.list_access_tokens(v1::ListAccessTokensRequest {}).await?.into_inner().tokens {
+        let token = views::access_token(token)?;
+        if person.created.contains(&token.name) && token.created_by.as_ref() == Some(&person.name) {
+            client.revoke_access_token(v1::RevokeAccessTokenRequest { token: token.id }).await?;
+            say(format_args!("access token {} revoked", token.name));
+        }
+    }
+    Ok(())
 }
 
 async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<(), Failure> {
