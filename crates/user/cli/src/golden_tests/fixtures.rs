@@ -2,17 +2,17 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
-use client::wait::{Verdict, WaitTarget};
 use client::{
     deploy::ServiceChange,
     status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting},
+    wait::{Verdict, WaitTarget},
 };
-use model::verdict::{Doubt, Judgement, Reason};
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Exit, ExitCause, Generation, LimitHits, MilliCpu,
     Millis, Name, Node, NodeId, NodeInfo, NodeReadiness, Observed, Phase, Probe, ProbeAction, Replica,
     ReplicaId, Revision, RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service,
     ServiceDeclaration, Slot, StopReason, Timeline, Timestamp, Unplaceable, Usage, Version, WaitingOn,
+    verdict::{self, Doubt, Judgement, Reason},
 };
 
 use crate::output::clock::Clock;
@@ -255,6 +255,28 @@ pub fn view(service: Service) -> ServiceView {
     }
 }
 
+/// Stands in for the judge of the leader, whose own words are in the scripts of `manager`.
+fn leaders_verdict(service: &Service) -> verdict::Verdict {
+    let to = service.rollout.to;
+    let is_job = service.spec.is_job();
+    verdict::Verdict::Failed(match &service.rollout.phase {
+        _ if is_job && service.spec.rollout_cause().is_none() => return verdict::Verdict::Done,
+        RolloutPhase::Completed { .. } => return verdict::Verdict::Done,
+        RolloutPhase::Progressing if service.awaits_promotion() => return verdict::Verdict::AwaitsPromotion,
+        RolloutPhase::Progressing if service.only_keeps_old_replicas() => return verdict::Verdict::Done,
+        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => return verdict::Verdict::Open,
+        RolloutPhase::RolledBack { back_to, reason, .. } => Reason::RolledBack
+            .with(format!("revision {to} failed: {reason}; rolled back to revision {back_to}")),
+        RolloutPhase::Paused { reason, .. } if is_job => {
+            Reason::Run.with(format!("did not succeed: {reason}"))
+        }
+        RolloutPhase::Paused { cause: model::PauseCause::User, .. } => {
+            Reason::Paused.with(format!("was paused by a user on its way to revision {to}"))
+        }
+        RolloutPhase::Paused { reason, .. } => Reason::Paused.with(format!("revision {to} failed: {reason}")),
+    })
+}
+
 /// Evaluates a service with the verdict of a leader.
 pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeView]) -> Verdict {
     let judged = found.map(|found| {
@@ -263,7 +285,7 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             let failure = Reason::NoNode.with(format!("cannot be scheduled: {reason}"));
             Some(Doubt { failure, patience: model::Millis::from_secs(10), arose_at: None })
         });
-        let verdict = orchestrator::verdict_of_rollout(&found.service);
+        let verdict = leaders_verdict(&found.service);
         ServiceView { judgement: Some(Judgement { verdict, doubt, serves: true }), ..found.clone() }
     });
     client::wait::rollouts::evaluate(target, judged.as_ref(), nodes)
