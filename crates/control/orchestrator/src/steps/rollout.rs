@@ -368,10 +368,16 @@ fn keeps_old(draft: &Draft<'_>) -> bool {
         && (draft.held == Held::ByOther || visitors::overlap_end(draft).is_some())
 }
 
-/// Whether a replica is of a rollout that was replaced before its end, and its slot still has its predecessor.
+/// Whether a rollout that was replaced before its end has left two replicas in a slot, and visitors need only the other.
+/// That is the predecessor, unless the rollout was an undo.
 fn is_spare(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
+    let returned_to = draft.rollout.from.filter(|from| ![old.revision, draft.target].contains(from));
+    let returned_to = returned_to.filter(|from| draft.is_stable(*from));
     let mut ready = draft.slot(old.slot).iter().filter(|other| other.is_kept() && other.is_ready());
-    ready.any(|other| visitors::has_not_replaced(draft.state, draft.service, old.revision, other.revision))
+    ready.any(|other| {
+        Some(other.revision) == returned_to
+            || visitors::has_not_replaced(draft.state, draft.service, old.revision, other.revision)
+    })
 }
 
 /// Whether the split is still needed, because a replica that is told to stop could get traffic from its own node.
