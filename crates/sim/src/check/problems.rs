@@ -96,6 +96,10 @@ impl World {
             }
             // The simulated destination fails at random, and a failed check is repeated only much later.
             (ProblemKind::BackupFailed, _) if problem.reason.ends_with("503") => true,
+            // Some simulated programs ignore their stop signal, and the problem lasts until the next change.
+            (ProblemKind::StopTimeout, Subject::Service(key)) => {
+                view.state.service(key).is_some_and(|service| service.killed.is_some())
+            }
             // All hosts of a cluster at rest are connected.
             (ProblemKind::NodeLost | ProblemKind::ServerLost, _) => false,
             (_, Subject::Service(key) | Subject::Job(key)) => {

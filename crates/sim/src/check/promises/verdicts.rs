@@ -20,8 +20,8 @@ const REPORTED_WITHIN: Millis = Millis::from_secs(8);
 pub(super) struct Verdicts {
     /// The commits in which nothing is wrong.
     good: BTreeSet<String>,
-    /// The first crash of each worker that crashes late.
-    crashes: BTreeMap<ReplicaId, Timestamp>,
+    /// The crashes of each worker that crashes late. The second one has to fail its release.
+    crashes: BTreeMap<ReplicaId, Vec<Timestamp>>,
     /// The releases whose success has been checked.
     checked: BTreeSet<u64>,
     /// The number of the last image that has upgraded the database.
@@ -76,7 +76,7 @@ impl World {
         let process =
             self.nodes[node].host.processes.get(id).filter(|it| !it.is_ending && !cause.is_success());
         if process.is_some_and(|it| Behaviour::of(&it.template.main) == Behaviour::CrashingLate) {
-            self.promises.verdicts.crashes.entry(id.replica).or_insert(self.cx.now);
+            self.promises.verdicts.crashes.entry(id.replica).or_default().push(self.cx.now);
         }
     }
 
@@ -88,7 +88,8 @@ impl World {
                 continue;
             }
             let crashes = self.promises.verdicts.crashes.iter();
-            let known = crashes.filter(|(_, at)| **at + REPORTED_WITHIN < self.cx.now);
+            let known =
+                crashes.filter(|(_, all)| all.get(1).is_some_and(|at| *at + REPORTED_WITHIN < self.cx.now));
             let mut replicas = known.filter_map(|(id, _)| state.replica(*id)).filter(|it| it.fills_slot());
             let commit = stated_commit(release);
             if let Some(own) =
